@@ -42,7 +42,7 @@ func (f *File) punch(ctx context.Context, off, n int64) error {
 		return err
 	}
 	defer ino.lease.endUse()
-	defer ino.awaitCut(ctx)
+	defer ino.stale.awaitBriefly(ctx) // after the gate is released
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
 	if err := ino.gate.lockClaimed(ctx, exclusively); err != nil {
@@ -69,6 +69,7 @@ func (f *File) punch(ctx context.Context, off, n int64) error {
 		}
 		size = a.Size
 	}
+	defer ino.stale.outdate(off, off+n)
 	for end := min(off+n, size); off < end; {
 		stripe, in := ino.layout.Stripe(off)
 		m := min(end-off, ino.layout.StripeSize()-in)

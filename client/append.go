@@ -37,6 +37,7 @@ import (
 //   - If an append has taken its offset from a lease, a recall of that lease is answered only after the append.
 type appender struct {
 	*fileState
+	stale  *stalePages
 	attrs  *reporter
 	ranges *rangeLeases
 
@@ -179,7 +180,7 @@ func (ap *appender) leaseEnd(ctx context.Context) error {
 	if err := work.Pause(ctx, backoff.Left(time.Now()), nil); err != nil {
 		return err
 	}
-	if _, err := ap.ranges.ask(ctx, use); err != nil {
+	if err := ap.askEnd(ctx, use); err != nil {
 		return err
 	}
 	a, err := ap.attrs.refresh(ctx)
@@ -190,6 +191,18 @@ func (ap *appender) leaseEnd(ctx context.Context) error {
 	ap.leased, ap.crowded = !a.Writers, a.Writers
 	ap.mu.Unlock()
 	return ap.mayBeTorn()
+}
+
+// askEnd asks for the lease of leaseEnd. If a reader's lease of the last page is in the way, it recalls that first.
+func (ap *appender) askEnd(ctx context.Context, use attr.RangeUse) error {
+	_, lease, err := ap.ranges.askLease(ctx, use)
+	if err != nil || lease.Number == 0 || slices.Contains(lease.Held, use.Range) {
+		return err
+	}
+	ap.stale.outdate(use.Range.From, use.Range.To)
+	ap.stale.awaitBriefly(ctx)
+	_, err = ap.ranges.ask(ctx, use)
+	return err
 }
 
 func (ap *appender) unpinEnd() {

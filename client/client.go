@@ -167,7 +167,7 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 		Lost:       fs.sessionLost,
 	}
 	if fs.complete {
-		events.RangesWanted = fs.rangesWanted
+		events.RangesWanted, events.PagesWanted = fs.rangesWanted, fs.pagesWanted
 	} else {
 		fs.log.Warn("Config.Meta does not embed a *raftmeta.Client: the client works without packs, quotas and range leases")
 	}

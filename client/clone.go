@@ -139,6 +139,9 @@ func (cl *cloner) prepare(ctx context.Context, end int64) (grown func(), err err
 // object.
 func (fs *FS) yield(r attr.Recall) (yielded bool) {
 	ino := fs.lookupOpen(r.Inode)
+	if ino != nil { // the leader forgets the page leases of a file that is given up
+		defer ino.pages.leases.suspend(fs.ctx)()
+	}
 	if ino == nil || ino.gate.lock(fs.ctx, exclusively) != nil { // the file is just being opened or closed
 		fs.recall(r)
 		return false
@@ -147,7 +150,7 @@ func (fs *FS) yield(r attr.Recall) (yielded bool) {
 	fs.recall(r)
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
-	if ino.opens.Handles() == 0 || !ino.isClean() || ino.buffers.Err() != nil {
+	if ino.opens.Handles() == 0 || !ino.isClean() || ino.buffers.Err() != nil || !ino.pages.leases.isEmpty() {
 		return false
 	}
 	ino.grants.Yield(r.At)

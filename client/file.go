@@ -145,7 +145,7 @@ func (f *File) Flush(ctx context.Context) error {
 	if f.closeBehind(false) {
 		return nil
 	}
-	return errors.Join(f.ino.attrs.awaitEarlierNames(ctx), f.reportErrors(f.ino.syncer.flushToClose(ctx)), f.ino.stripes().AwaitPages(ctx))
+	return errors.Join(f.ino.attrs.awaitEarlierNames(ctx), f.reportErrors(f.ino.syncer.flushToClose(ctx)), f.ino.stale.await(ctx))
 }
 
 // Sync makes the file durable: its size, its names, and the bytes written by any client. It returns the same errors as
@@ -159,7 +159,7 @@ func (f *File) Sync(ctx context.Context) error {
 	}
 	err := f.reportErrors(f.ino.syncer.sync(ctx, true))
 	if err == nil {
-		err = f.ino.stripes().AwaitPages(ctx)
+		err = f.ino.stale.await(ctx)
 	}
 	if isCutShort(err) {
 		return err
@@ -264,6 +264,9 @@ func (f *File) close(ctx context.Context) error {
 	}
 	ino := f.ino
 	err := errors.Join(ino.attrs.awaitEarlierNames(ctx), f.reportErrors(ino.syncer.flushToClose(ctx)))
+	if ino.stale.isPending() { // stores through a mapping have not waited
+		ino.stale.awaitBriefly(ctx)
+	}
 	ino.mu.Lock()
 	f.closed = true
 	f.ahead.Drop()

@@ -36,6 +36,7 @@ type inode struct {
 	quota      quota         // reserves space before the file grows
 	deferred   deferredClose // lets close return before a new file is written
 	lease      fileLease     // gets and gives up the lease of the whole file
+	stale      stalePages    // has other clients drop the pages of changed bytes
 	attrs      reporter      // reports size and mtime, and fetches attributes
 	ranges     rangeLeases   // gets the leases of ranges
 	kept       keptOpen      // keeps the file open between a program's opens
@@ -63,7 +64,8 @@ func newInode(fs *FS, a *attr.Attr) *inode {
 	n.quota = quota{fs: fs, id: st.id, accounts: &st.accounts, mu: &st.mu, size: &st.size, changes: new(sync.WaitGroup)}
 	n.deferred = deferredClose{fileState: st}
 	n.lease = fileLease{fileState: st, disk: &n.disk, file: n}
-	n.attrs = reporter{fileState: st, lease: &n.lease, turn: *semaphore.NewWeighted(1)}
+	n.stale = stalePages{fileState: st}
+	n.attrs = reporter{fileState: st, lease: &n.lease, stale: &n.stale, turn: *semaphore.NewWeighted(1)}
 	n.ranges = rangeLeases{fileState: st, attrs: attrs}
 	n.kept = keptOpen{fileState: st, attrs: attrs}
 	n.sealed = sealedBytes{fileState: st, attrs: attrs}
@@ -72,11 +74,12 @@ func newInode(fs *FS, a *attr.Attr) *inode {
 		fileState: st, sealed: &n.sealed, copier: &n.copier,
 		dropping: *semaphore.NewWeighted(1), locks: *semaphore.NewWeighted(maxStripeLocks),
 	}
-	n.writeBack = writeBack{fileState: st, attrs: attrs, redirector: &n.redirector}
+	n.writeBack = writeBack{fileState: st, stale: &n.stale, attrs: attrs, redirector: &n.redirector}
 	n.syncer = syncer{fileState: st, lease: &n.lease, attrs: attrs, ranges: &n.ranges, turn: *semaphore.NewWeighted(1)}
 	n.unpacker = unpacker{fileState: st, attrs: attrs, created: a.Btime}
 	n.gate = changeGate{
-		fileState: st, lease: &n.lease, attrs: attrs, unpacker: &n.unpacker, sem: *semaphore.NewWeighted(int64(exclusively)),
+		fileState: st, lease: &n.lease, stale: &n.stale, attrs: attrs, unpacker: &n.unpacker,
+		sem: *semaphore.NewWeighted(int64(exclusively)),
 	}
 	n.resizer = resizer{
 		fileState: st, quota: &n.quota, deferred: &n.deferred, attrs: attrs, redirector: &n.redirector, gate: &n.gate,
@@ -85,7 +88,8 @@ func newInode(fs *FS, a *attr.Attr) *inode {
 		fileState: st, quota: &n.quota, lease: &n.lease, attrs: attrs, syncer: &n.syncer, unpacker: &n.unpacker, gate: &n.gate,
 	}
 	n.appender = appender{
-		fileState: st, attrs: attrs, ranges: &n.ranges, turn: *semaphore.NewWeighted(1), backoff: grant.NewPause(grant.ForEnd),
+		fileState: st, stale: &n.stale, attrs: attrs, ranges: &n.ranges,
+		turn: *semaphore.NewWeighted(1), backoff: grant.NewPause(grant.ForEnd),
 	}
 	n.repair = endRepair{fileState: st, attrs: attrs, ranges: &n.ranges, sealed: &n.sealed, appender: &n.appender}
 	return n

@@ -12,12 +12,14 @@ import (
 	"rfs"
 	"rfs/client/internal/stripeio"
 	"rfs/internal/base/zerocopy"
+	"rfs/internal/grant"
 )
 
 // Pages represents bytes that a kernel caches while other clients may write them.
 type Pages struct {
 	ino   *inode
 	notes *stripeio.Pages // the targets' records of the pages, which make writers wait
+	lease *pageLease      // if it is not nil, the targets have no records
 }
 
 // ReadPages is ReadAt for a kernel's page cache. If other clients may currently write the file, pages is not nil, and
@@ -31,6 +33,15 @@ func (f *File) ReadPages(ctx context.Context, p []byte, off int64) (n int, pages
 // while a read of a shared file waits for the recall. To let the mount break that cycle, the read calls aside before
 // it fetches any bytes. The channel is closed when the recall has dropped the pages.
 func (f *File) ReadLockedPages(ctx context.Context, p []byte, off int64, aside func(dropped <-chan struct{})) (n int, pages *Pages, err error) {
+	return f.readForKernel(ctx, p, off, aside, false)
+}
+
+// LeasePages is ReadLockedPages, but asks for a lease of a shared file's pages. See Pages.Recalled.
+func (f *File) LeasePages(ctx context.Context, p []byte, off int64, aside func(dropped <-chan struct{})) (n int, pages *Pages, err error) {
+	return f.readForKernel(ctx, p, off, aside, true)
+}
+
+func (f *File) readForKernel(ctx context.Context, p []byte, off int64, aside func(<-chan struct{}), lease bool) (n int, pages *Pages, err error) {
 	if off < 0 {
 		return 0, nil, fmt.Errorf("read at offset %d: %w", off, rfs.ErrInvalid)
 	}
@@ -62,8 +73,18 @@ func (f *File) ReadLockedPages(ctx context.Context, p []byte, off int64, aside f
 		aside(dropped)
 	}
 	pages = &Pages{ino: f.ino}
+	if lease {
+		pages.lease, err = f.ino.leasePages(ctx, grant.Span{From: off, To: off + int64(len(p))})
+	}
+	if err == nil && pages.lease == nil {
+		err = f.ino.ranges.announcePages(ctx)
+	}
+	if err != nil {
+		f.ino.lease.endUse()
+		return 0, nil, err
+	}
 	for {
-		pages.notes = f.ino.stripes().NewPages()
+		pages.notes = f.ino.stripes().NewPages(pages.lease == nil)
 		if n, err = f.readPages(ctx, p, off, pages.notes); !errors.Is(err, errMoved) {
 			break
 		}
@@ -82,9 +103,6 @@ func (f *File) readPages(ctx context.Context, p []byte, off int64, pages *stripe
 	ino := f.ino
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
-	if err := ino.ranges.announcePages(ctx); err != nil {
-		return 0, err
-	}
 	if err := ino.buffers.Flush(ctx); err != nil {
 		return 0, err
 	}
@@ -104,6 +122,7 @@ func (f *File) readPages(ctx context.Context, p []byte, off int64, pages *stripe
 	ino.countRead(n)
 	f.NoteRead()
 	if n < len(p) {
+		f.reachEnd()
 		return n, io.EOF
 	}
 	return n, nil
@@ -142,15 +161,27 @@ func (f *File) readThenSize(ctx context.Context, p []byte, off int64, pages *str
 	}
 }
 
+// Recalled returns nil unless the pages have a lease. Leased pages may stay until the channel is closed, the OnRecall
+// function is called, or the file's last handle is closed.
+func (pg *Pages) Recalled() <-chan struct{} {
+	if pg.lease == nil {
+		return nil
+	}
+	return pg.lease.recalled
+}
+
 // Dropped tells the targets that the kernel no longer has the bytes. It returns when they know, or when the message is
 // queued behind another one. No READ for these pages may follow.
 func (pg *Pages) Dropped() {
-	pg.notes.Dropped()
+	if pg.notes.Dropped(); pg.lease != nil {
+		pg.ino.pages.leases.remove(pg.lease)
+	}
 	pg.ino.lease.endUse() // ends the use that ReadPages began: until now the client had to keep the file
 }
 
-// kernelPages holds the state of a file's cached pages that recalls, reads and the mount share. It needs no lock.
+// kernelPages holds the state of a file's cached pages that recalls, reads and the mount share.
 type kernelPages struct {
+	leases  pageLeases
 	awaited atomic.Bool                   // another client's write has had to wait for the pages
 	dropped atomic.Pointer[chan struct{}] // see beginDrop
 }
@@ -189,7 +220,7 @@ func (fs *FS) noteAwaited(id rfs.InodeID) {
 // stale.
 func (ino *inode) awaitVisible(ctx context.Context, n int, err error) (int, error) {
 	if n > 0 {
-		if err := ino.stripes().AwaitPages(ctx); err != nil {
+		if err := ino.stale.await(ctx); err != nil {
 			return 0, err // a caller that got a count would ignore the error
 		}
 	}
@@ -199,11 +230,3 @@ func (ino *inode) awaitVisible(ctx context.Context, n int, err error) (int, erro
 // cutTime bounds how long a truncation waits for other clients' pages. The kernel does not write back a file's pages
 // while it truncates the file, so two clients that truncate the same file would otherwise deadlock.
 const cutTime = time.Second
-
-// awaitCut waits until other clients have dropped the pages that a truncation or a punched hole has made stale. The
-// caller has released the gate.
-func (ino *inode) awaitCut(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, cutTime)
-	defer cancel()
-	_ = ino.stripes().AwaitPages(ctx) // the truncation itself is done, even if a client still has pages
-}

@@ -74,12 +74,18 @@ func (rl *rangeLeases) beforeWrite(ctx context.Context, p *filestate.Pattern, of
 // ask requests the use of a range, and records the leases in the answer. It returns the attributes as the service had
 // them.
 func (rl *rangeLeases) ask(ctx context.Context, use attr.RangeUse) (attr.Attr, error) {
+	a, _, err := rl.askLease(ctx, use)
+	return a, err
+}
+
+// askLease is ask, but also returns the answer.
+func (rl *rangeLeases) askLease(ctx context.Context, use attr.RangeUse) (attr.Attr, attr.RangeLease, error) {
 	ctx, done := rl.fs.work.Call(ctx)
 	defer done()
 	sent := time.Now()
 	a, lease, err := rl.fs.meta.UseRange(ctx, rl.id, use)
 	if err != nil {
-		return a, err
+		return a, lease, err
 	}
 	rl.attrs.merge(new(a))
 	rl.mu.Lock()
@@ -87,7 +93,7 @@ func (rl *rangeLeases) ask(ctx context.Context, use attr.RangeUse) (attr.Attr, e
 	if rl.grants.AddRanges(lease, sent) {
 		rl.fs.counts.Ranges.Add(int64(len(lease.Held)))
 	}
-	return a, nil
+	return a, lease, nil
 }
 
 // askAlone asks once a second whether this client may cache the whole file again. A client that stays within its
@@ -113,8 +119,8 @@ func (rl *rangeLeases) writeThrough(ctx context.Context) error {
 	return err
 }
 
-// announcePages tells the service that the kernel is about to cache pages of a shared file. All clients then write
-// through until this one closes the file.
+// announcePages tells the service that the kernel is about to cache pages of a shared file without a lease. All
+// clients then write through until this one closes the file.
 func (rl *rangeLeases) announcePages(ctx context.Context) error {
 	rl.mu.Lock()
 	ask := rl.inUse() && !rl.grants.Pages

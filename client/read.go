@@ -74,12 +74,19 @@ func (f *File) read(ctx context.Context, p []byte, off int64, to zerocopy.Dest) 
 			break
 		}
 	}
-	if errors.Is(err, io.EOF) && !f.IsWriter() {
-		ino.mu.Lock()
-		ino.grants.ReachEnd()
-		ino.mu.Unlock()
+	if errors.Is(err, io.EOF) {
+		f.reachEnd()
 	}
 	return n, err
+}
+
+// reachEnd notes that a read has reached the end of the file.
+func (f *File) reachEnd() {
+	if !f.IsWriter() {
+		f.ino.mu.Lock()
+		defer f.ino.mu.Unlock()
+		f.ino.grants.ReachEnd()
+	}
 }
 
 // tryRead repeats the read until no truncation has overtaken it. It raises *filled to the number of bytes in p that it

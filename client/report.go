@@ -19,6 +19,7 @@ import (
 type reporter struct {
 	*fileState
 	lease *fileLease
+	stale *stalePages
 
 	turn semaphore.Weighted
 }
@@ -119,6 +120,7 @@ func (rp *reporter) beginReport(syncing bool) (spec *attr.CommitSpec, told func(
 		rp.mu.Lock()
 		defer rp.mu.Unlock()
 		rp.size.EndReport(r)
+		rp.stale.noteAnswer(&a)
 		o.Covered(mark)
 		if spec.Unsent == 0 { // otherwise a later report must say that all bytes were sent
 			rp.stripes().Reported(clock)
@@ -140,6 +142,7 @@ func (rp *reporter) reaches(ctx context.Context, end int64) (bool, error) {
 	rp.mu.Lock()
 	defer rp.mu.Unlock()
 	rp.adopt(&a)
+	rp.stale.noteAnswer(&a)
 	if a.Size < end {
 		rp.grow(end)
 	}

@@ -34,7 +34,7 @@ func (ino *inode) truncateAs(ctx context.Context, set attr.SetAttr, c change) (a
 		return a, err
 	}
 	defer ino.lease.endUse()
-	defer ino.awaitCut(ctx)
+	defer ino.stale.awaitBriefly(ctx) // after the gate is released
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
 	if err := ino.gate.lockClaimed(ctx, exclusively); err != nil {

@@ -33,6 +33,7 @@ import (
 type changeGate struct {
 	*fileState
 	lease    *fileLease
+	stale    *stalePages
 	attrs    *reporter
 	unpacker *unpacker
 
@@ -168,6 +169,11 @@ func (cg *changeGate) finishTruncations(ctx context.Context) error {
 func (cg *changeGate) trim(ctx context.Context, a *attr.Attr, reach int64) error {
 	ctx, done := cg.fs.work.Call(ctx)
 	defer done()
+	from := a.Size
+	for _, t := range a.Trims {
+		from = min(from, t.Size)
+	}
+	defer cg.stale.outdate(from, math.MaxInt64)
 	if err := cg.stripes().Trim(ctx, a.Trims, reach, cg.isRecorded); err != nil {
 		return err
 	}

@@ -173,7 +173,11 @@ func (w *writer) lastBefore(end int64) int64 {
 
 // finish ends a write whose n bytes from off on are in buffers. It waits for the buffers in w, and returns how many
 // bytes are written.
-func (w *writer) finish(ctx context.Context, off int64, n int, err error) (int, error) {
+func (w *writer) finish(ctx context.Context, off int64, n int, err error) (_ int, failed error) {
+	if w.shared {
+		mark, end := w.ino.stale.mark(), off+int64(n)
+		defer func() { w.ino.stale.wrote(off, end, mark, failed) }()
+	}
 	if len(w.on) > 0 {
 		n, err = w.await(ctx, off, n, err)
 	}

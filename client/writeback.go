@@ -13,6 +13,7 @@ import (
 // Invariant: it pads a stripe with zeros only under the write lease, and only where the targets have no other bytes.
 type writeBack struct {
 	*fileState
+	stale      *stalePages
 	attrs      *reporter
 	redirector *redirector
 }
@@ -20,7 +21,13 @@ type writeBack struct {
 // Send starts an attempt to write b in the background. mu is held.
 func (wb *writeBack) Send(b *cache.Buffer) {
 	p := wb.plan(b)
-	wb.fs.work.Background(func() { wb.buffers.Land(b, wb.writeStripe(b, p)) })
+	wb.fs.work.Background(func() {
+		err := wb.writeStripe(b, p)
+		if err == nil {
+			wb.stale.landed(b.Start())
+		}
+		wb.buffers.Land(b, err)
+	})
 }
 
 // Alone reports whether this client has the file's write lease. mu is held.

@@ -23,7 +23,7 @@ var writesCopies = sync.OnceValue(func() bool { return !host.KernelFrom(6, 16) }
 //
 //	the late WRITE could                       so
 //	overwrite another client's bytes           a recall and an unlock wait for it (settle)
-//	find the bytes of its READ forgotten       these stay until it has come (pages.give)
+//	find the bytes of its READ forgotten       these stay until it has come (pages.takeBack)
 //	find no page to watch for a direct read    the mount takes spare references beforehand (package pinned)
 type copies struct {
 	// drain returns once begin has seen every request that the kernel had queued. It reports whether the kernel may

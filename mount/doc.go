@@ -32,10 +32,11 @@
 // that use a ring bypass FUSE (ring.go).
 //
 // Mappings, sendfile(2) and other readers go through the page cache (pagecache.go). When a second client opens the
-// file and either of them writes, the mount has the kernel write back and drop the file's pages. From then on each
-// page is dropped 0.2 ms after it was read (up to 250 ms for a writable mapping), and the writes of other clients wait
-// for that. Only the changed bytes of a dirty page are written (pages.go). If a direct read fills a mapped page after
-// its drop, the mount recovers these bytes (pins.go).
+// file and either of them writes, the mount has the kernel write back and drop the file's pages. From then on a
+// page stays until another client changes its bytes, and that write waits for the drop (pageleases.go). A page without
+// such a lease is dropped 0.2 ms after it was read (up to 250 ms for a writable mapping). Only the changed bytes of a
+// dirty page are written (pages.go). If a direct read fills a mapped page after its drop, the mount recovers these
+// bytes (pins.go).
 //
 // # Privileges
 //
@@ -80,6 +81,7 @@
 //	pagecache.go advice.go           which handles and reads use it
 //	kept.go lapse.go                 whether pages are still valid at an open, or after the lease has expired
 //	pages.go upgrades.go copies.go   dropping and writing back the pages of shared files
+//	pageleases.go                    how long these pages stay
 //	buffered.go                      writes through the page cache: with cache=page, and before Linux 6.6
 //	sizes.go tails.go                the kernel's file size when a file grows
 //	kernelsize.go shrinks.go         the kernel's file size when a file shrinks

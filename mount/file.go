@@ -231,6 +231,7 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 		}
 		if c.bytes < len(data) {
 			f.noteFailure(in.Flags)
+			f.kept.leases.end() // some of the bytes may have landed
 		}
 		if n = uint32(c.bytes); n > 0 { // a short write; the program gets the error when it writes the rest
 			return nil
@@ -311,6 +312,7 @@ func (fs *fileSystem) Fallocate(cancel <-chan struct{}, in *fuse.FallocateIn) fu
 				return err
 			}
 			fs.pins.Clears(f.Inode(), off, off+n)
+			defer fs.dropSaved(f.Inode(), off, n)
 		}
 		switch in.Mode {
 		case 0:

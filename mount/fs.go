@@ -87,6 +87,7 @@ func newFileSystem(ctx context.Context, cfg Config) *fileSystem {
 		retries: retries{isBlocked: isBlocked},
 		nodes:   dirNodes{of: map[rfs.InodeID]*knownDir{}},
 	}
+	fs.pages.noteDrop = fs.sizes.noteDrop
 	if cfg.Alone && cfg.FS.KernelTimes() != nil {
 		fs.times = cfg.FS.KernelTimes()
 	}

@@ -42,6 +42,7 @@ type keptFile struct {
 	share     atomic.Int32  // limit of watched bytes, passed to pinned.Watch.Write
 	noCaps    atomic.Uint64 // the last file.noCaps that was set since the file has such handles
 	habit     readHabit
+	leases    leaseEnd
 
 	// opened counts the opens with O_RDWR. upgraded is its value when those handles were last upgraded to writers
 	// (upgrades.go).
@@ -76,6 +77,7 @@ func (k *keptPages) open(ino rfs.InodeID, h *file, version, content uint64) bool
 	if h.kept = f; h.access == unix.O_RDWR {
 		if f.opened.Add(1); f.mappable.Add(1) == 1 {
 			f.paged.Store(false) // the kernel drops all pages when it maps a direct handle, and at the open of any other
+			f.leases.end()
 		}
 	}
 	f.opens++
@@ -108,6 +110,9 @@ func (k *keptPages) close(ino rfs.InodeID, h *file, version uint64) {
 	if h.access == unix.O_RDWR {
 		f.mappable.Add(-1)
 	}
+	if h.access == unix.O_RDWR || f.opens == 1 {
+		f.leases.end()
+	}
 	if version != 0 && version != f.found {
 		f.content = 0
 		f.habit.reread.Store(false)
@@ -131,6 +136,14 @@ func (k *keptPages) openData() (files []rfs.InodeID) {
 		}
 	}
 	return files
+}
+
+func (k *keptPages) endLeases() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, f := range k.files {
+		f.leases.end()
+	}
 }
 
 // find may return nil.

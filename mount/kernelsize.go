@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs/client"
+	"rfs/client/resume"
 	"rfs/internal/base/pause"
 	"rfs/raftmeta/attr"
 )
@@ -54,11 +55,15 @@ type kernelSize struct {
 
 // fetchPages reads bytes for the page cache, and lowers the kernel's file size if the file has shrunk. The result
 // longer says that this failed, so the kernel's size may still be too large.
-func (fs *fileSystem) fetchPages(ctx context.Context, f *file, buf []byte, off int64) (n int, given *client.Pages, longer bool, err error) {
+func (fs *fileSystem) fetchPages(ctx context.Context, f *file, buf []byte, off int64, lease bool) (n int, given *client.Pages, longer bool, err error) {
+	read := (*resume.File).ReadLockedPages
+	if lease {
+		read = (*resume.File).LeasePages
+	}
 	var k *kernelSize
 	defer func() { k.close() }()
 	for try := 0; ; try++ {
-		n, given, err = f.ReadLockedPages(ctx, buf, off, func(dropped <-chan struct{}) {
+		n, given, err = read(f.File, ctx, buf, off, func(dropped <-chan struct{}) {
 			fs.pages.upgrades.awaitDrop(ctx, f.Inode(), off, len(buf), dropped)
 		})
 		shrink := f.LastShrink()
@@ -139,7 +144,7 @@ func (k *kernelSize) start(answer attrAnswer, call func(fd int) error) <-chan st
 	k.calls.Go(func() {
 		defer close(done)
 		defer k.fs.pins.own.enter(&ownFile{ino: k.own.ino, answer: answer})()
-		_ = k.control(call) // the kernel's attributes tell whether it has worked
+		_ = k.own.control(call) // the kernel's attributes tell whether it has worked
 	})
 	return done
 }
@@ -156,19 +161,10 @@ func (k *kernelSize) isCurrent(withSize bool) bool {
 
 // stat returns the attributes that the kernel has.
 func (k *kernelSize) stat() (st unix.Statx_t, err error) {
-	err = k.control(func(fd int) error {
+	err = k.own.control(func(fd int) error {
 		return unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_BASIC_STATS, &st)
 	})
 	return st, err
-}
-
-func (k *kernelSize) control(call func(fd int) error) error {
-	raw, err := k.own.file.SyscallConn()
-	if err != nil {
-		return err
-	}
-	closed := raw.Control(func(fd uintptr) { err = call(int(fd)) })
-	return errors.Join(closed, err)
 }
 
 // wanted returns the kernel's own attributes with k.access, and optionally the client's lower size. It asks no

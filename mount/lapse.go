@@ -18,6 +18,7 @@ func (fs *fileSystem) dropAtLapse(leaseUntil func() time.Time) {
 		if wait = time.Until(leaseUntil()); wait > 0 {
 			continue
 		}
+		fs.kept.endLeases()
 		for _, ino := range fs.kept.openData() {
 			if !fs.pages.isDropping(ino) {
 				fs.pages.startDrop(ino)

@@ -56,6 +56,8 @@ type ownFile struct {
 	opened chan struct{} // is closed when file or err is set
 	file   *os.File
 	err    error
+
+	checking sync.Once // starts checkStores
 }
 
 const (
@@ -93,12 +95,16 @@ func (o *ownFiles) enter(own *ownFile) (leave func()) {
 	}
 }
 
-// use opens a handle's file through the mount point, unless the retriever makes that unnecessary, and keeps it open
-// until release. It waits until the open has finished or has been running for the duration patience.
+// use calls openFor, unless the retriever makes that unnecessary.
 func (o *ownFiles) use(ctx context.Context, f *file, patience time.Duration) {
-	if o.dev.retriever.fits {
-		return
+	if !o.dev.retriever.fits {
+		o.openFor(ctx, f, patience)
 	}
+}
+
+// openFor opens a handle's file through the mount point, and keeps it open until release. It waits until the open has
+// finished or has been running for the duration patience.
+func (o *ownFiles) openFor(ctx context.Context, f *file, patience time.Duration) *ownFile {
 	size := f.Size()
 	o.mu.Lock()
 	own := o.files[f.Inode()]
@@ -112,6 +118,7 @@ func (o *ownFiles) use(ctx context.Context, f *file, patience time.Duration) {
 	if !isClosed(own.opened) {
 		pause.Until(ctx, patience-time.Since(own.began), own.opened)
 	}
+	return own
 }
 
 func (o *ownFiles) open(own *ownFile) {
@@ -139,7 +146,7 @@ func (o *ownFiles) open(own *ownFile) {
 	own.file = os.NewFile(uintptr(fd), path)
 }
 
-// release undoes use. The file is closed when its last handle is released.
+// release undoes openFor. The file is closed when its last handle is released.
 func (o *ownFiles) release(f *file) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -250,16 +257,23 @@ func (o *ownFiles) takePipe() (*pinned.Pipe, error) {
 }
 
 func (own *ownFile) spliceTo(to *pinned.Pipe, off int64, n int) (got int, err error) {
-	raw, err := own.file.SyscallConn()
-	if err != nil {
-		return 0, err
-	}
-	closed := raw.Control(func(fd uintptr) {
-		k, failed := unix.Splice(int(fd), &off, to.In, nil, n, unix.SPLICE_F_NONBLOCK)
-		got, err = max(int(k), 0), failed
+	err = own.control(func(fd int) error {
+		k, err := unix.Splice(fd, &off, to.In, nil, n, unix.SPLICE_F_NONBLOCK)
+		got = max(int(k), 0)
+		return err
 	})
 	if errors.Is(err, unix.ENODATA) || errors.Is(err, unix.EIO) { // ownRequests.Read has refused the first page
 		err = nil
 	}
-	return got, cmp.Or(closed, err)
+	return got, err
+}
+
+// control passes the descriptor to call. It fails if the file is closed.
+func (own *ownFile) control(call func(fd int) error) error {
+	raw, err := own.file.SyscallConn()
+	if err != nil {
+		return err
+	}
+	closed := raw.Control(func(fd uintptr) { err = call(int(fd)) })
+	return cmp.Or(closed, err)
 }

@@ -10,11 +10,12 @@ import (
 
 // The kernel's page cache serves short or repeated reads without a request, and holds mapped pages. A long sequential
 // read gains nothing from it, but pays for page allocation, a second copy, and eight requests per MiB. The mount must
-// choose at open, before it has seen a read. With cache=auto, an O_RDONLY handle of a file that no other client writes
-// uses the page cache in these cases:
+// choose at open, before it has seen a read. With cache=auto, an O_RDONLY handle uses the page cache in these cases,
+// unless the file is small and other clients write it:
 //
 //	the file is small, or a program          always, also with cache=none
 //	an earlier handle would have gained      it was mapped, or read in short steps (readHabit)
+//	another open handle uses it              so that the ranks of a node fetch the file once
 //	the file has up to trialBytes            if it was read here before, or else on trial (pageTrials)
 //
 // A writable handle is direct, because the kernel does not report the first store into a mapped page that is already
@@ -45,18 +46,20 @@ func (fs *fileSystem) isCoherent(f *file) bool {
 
 // usesPageCache reports whether a new handle would gain from the page cache, by the rules above.
 func (fs *fileSystem) usesPageCache(f *file, flags uint32) bool {
-	if flags&(unix.O_ACCMODE|unix.O_DIRECT|unix.O_APPEND) != unix.O_RDONLY || f.Shared() || f.Torn() {
+	if flags&(unix.O_ACCMODE|unix.O_DIRECT|unix.O_APPEND) != unix.O_RDONLY || f.Torn() {
 		return false
 	}
 	size, habit := f.Size(), &f.kept.habit
 	switch {
+	case f.Shared() && (size <= smallFile || !fs.hasPageLeases()): // few of its pages would stay
+		return false
 	case size <= smallFile || f.Program():
 		return true
 	case fs.opts.Cache != CacheAuto:
 		return false
 	case f.kept.mappable.Load() > 0: // a READ of pages would turn these handles into writers (upgrades.go)
 		return false
-	case habit.wantsPages.Load():
+	case habit.wantsPages.Load() || f.kept.cached.Load() > 0:
 		return true
 	}
 	return size <= trialBytes && (habit.reread.Load() || fs.trials.begin(&f.trial, size))

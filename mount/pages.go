@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 
 	"rfs"
 	"rfs/client"
@@ -15,11 +16,11 @@ import (
 )
 
 // pages keeps the kernel's page cache coherent for files that other clients may change. Even with direct I/O the
-// kernel caches pages for mappings, sendfile(2) and splice(2), and never revalidates them. So the mount drops them
-// quickly, and another client's write waits until the pages that it made stale are gone (see client.Pages).
+// kernel caches pages for mappings, sendfile(2) and splice(2), and never revalidates them. So the mount drops them,
+// and another client's write waits until the pages that it made stale are gone (see client.Pages).
 //
-//	READ of a page      the mount remembers the bytes. After 0.2 ms it makes the kernel drop the page, and then
-//	                    tells the targets
+//	READ of a page      the mount remembers the bytes. It makes the kernel drop the page when its lease ends
+//	                    (pageleases.go), or without a lease after 0.2 ms
 //	the page is dirty   the kernel writes it, whole, before it drops it. The mount writes only the bytes that differ
 //	                    from the remembered ones, so that bytes stay that others wrote beside them
 //
@@ -27,6 +28,7 @@ import (
 // (fileSystem.dropGuarded).
 type pages struct {
 	drop     func(ino uint64, off, n int64) // returns when the kernel has written back and dropped the pages
+	noteDrop func(rfs.InodeID)              // sizes.noteDrop
 	failed   atomic.Uint64                  // number of failed page writes
 	shrinks  shrinks
 	tails    tails
@@ -37,11 +39,12 @@ type pages struct {
 	copies     *copies
 	keepSpares func(f *file, off int64, n int) bool
 
-	mu    sync.Mutex
-	was   map[page][]byte           // contents of each page as last read or written; guarded by mu
-	reads map[rfs.InodeID]int       // READs in flight, or with pages yet to be dropped; guarded by mu
-	whole map[rfs.InodeID]int       // drops of all pages that are under way; guarded by mu
-	moved map[rfs.InodeID]time.Time // when such a drop last made progress; guarded by mu
+	mu     sync.Mutex
+	leased leasedPages               // guarded by mu
+	was    map[page][]byte           // contents of each page as last read or written; guarded by mu
+	reads  map[rfs.InodeID]int       // READs in flight, or with pages yet to be dropped; guarded by mu
+	whole  map[rfs.InodeID]int       // drops of all pages that are under way; guarded by mu
+	moved  map[rfs.InodeID]time.Time // when such a drop last made progress; guarded by mu
 }
 
 type page struct {
@@ -49,8 +52,8 @@ type page struct {
 	off int64
 }
 
-// pageTime is how long the kernel may keep a page of a shared file. It is long enough for a program to get its bytes,
-// and bounds how long the page delays a writer on another client.
+// pageTime is how long the kernel may keep a page of a shared file that has no lease, or is recalled at once. It is
+// long enough for a program to get its bytes, and bounds how long the page delays a writer on another client.
 const pageTime = 200 * time.Microsecond
 
 // maxStoreTime caps the lifetime of pages in a writable mapping. Such pages are written, dropped and read over and
@@ -58,7 +61,8 @@ const pageTime = 200 * time.Microsecond
 // is halved once a second, and is reset when a page has delayed another client's write.
 const maxStoreTime = 250 * time.Millisecond
 
-// maxReadTime is the cap until the first store, for a handle whose READs may also come from read(2).
+// maxReadTime is the cap until the first store, for a handle whose READs may also come from read(2). It also
+// bounds how long leased pages ignore a recall.
 const maxReadTime = 10 * time.Millisecond
 
 // pageLife is the current lifetime of the pages read through a writable handle. It is guarded by pages.mu.
@@ -85,15 +89,20 @@ func (l *pageLife) next(awaited bool) time.Duration {
 func (fs *fileSystem) fillPages(ctx context.Context, f *file, writable bool, buf []byte, off int64) (n int, longer bool, err error) {
 	ps := &fs.pages
 	ps.add(ps.reads, f.Inode(), 1)
+	size, ended := f.Size(), fs.mayLease(ctx, f)
 	last := ps.tails.begin(f, off+int64(len(buf)))
-	n, given, longer, err := fs.fetchPages(ctx, f, buf, off)
+	n, given, longer, err := fs.fetchPages(ctx, f, buf, off, ended != nil)
 	if given == nil {
 		ps.tails.end(last)
 		ps.keep(f.Inode(), off, len(buf))
 		return n, longer, err
 	}
 	fs.sizes.noteDrop(f.Inode())
-	ps.give(f, writable, off, buf[:n], len(buf), given, last)
+	g := &givenPages{pageSpan: pageSpan{f.Inode(), off, int64(len(buf))}, f: f, given: given, last: last, ended: ended}
+	if !longer {
+		g.whole = min(int64(n), max(min(size, f.Size())-off, 0)) &^ int64(unix.Getpagesize()-1)
+	}
+	ps.give(g, writable, buf[:n])
 	return n, longer, err
 }
 
@@ -122,45 +131,67 @@ func (ps *pages) keep(ino rfs.InodeID, off int64, n int) {
 	}
 }
 
-// give saves the contents of the pages that the kernel is about to get, which are data padded with zeros to n bytes,
-// and schedules their drop.
-func (ps *pages) give(f *file, writable bool, off int64, data []byte, n int, given *client.Pages, last tail) {
-	was := make([]byte, n)
-	copy(was, data)
+// givenPages are the pages that the kernel gets by one READ of a shared file.
+type givenPages struct {
+	pageSpan
+	f     *file
+	given *client.Pages
+	was   []byte // their contents, which pages.was refers to
+	last  tail
+	whole int64           // bytes in the pages that lie entirely within the file
+	ended <-chan struct{} // from mayLease
+
+	replaced chan struct{} // set by leasedPages.add; closed when another READ has taken the pages over
+	saves    bool          // the pages can take stores, so was stays as long as they do
+}
+
+// give saves the contents of the pages that the kernel is about to get, which are data padded with zeros, and
+// schedules their drop.
+func (ps *pages) give(g *givenPages, writable bool, data []byte) {
+	g.was = make([]byte, g.n)
+	copy(g.was, data)
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	ino, life := f.Inode(), pageTime
+	f, life := g.f, pageTime
 	if writable {
 		life = f.pageLife.next(f.Awaited())
 	}
-	if !f.direct && !f.kept.stored.Load() {
+	if ps.leased.add(g) || !f.direct && !f.kept.stored.Load() {
 		life = min(life, maxReadTime)
 	}
-	for at := 0; at+pageSize <= n; at += pageSize {
-		ps.was[page{ino, off + int64(at)}] = was[at : at+pageSize]
+	for at := 0; at+pageSize <= len(g.was); at += pageSize {
+		ps.was[page{g.ino, g.off + int64(at)}] = g.was[at : at+pageSize]
 	}
-	time.AfterFunc(life, func() {
-		ps.shrinks.await(ino)
-		if ps.copies != nil && f.kept.mayBeDirty() {
-			ps.keepSpares(f, off, n)
-		}
-		skipped := false
-		if ps.buffered.on {
-			skipped = ps.upgrades.dropAround(pageSpan{ino, off, int64(n)}, ps.dropAll)
-		} else {
-			ps.dropAll(ino, off, int64(n))
-		}
-		ps.tails.end(last)
-		if given.Dropped(); skipped { // if a page only seemed to be locked, its WRITE needs the saved contents
-			ps.dropAll(ino, off, int64(n))
-		}
-		if ps.copies != nil && f.kept.mayBeDirty() {
-			time.Sleep(forgetLull)
-			ps.copies.settle(ino, forgetLull)
-		}
-		ps.forget(ino, off, was)
-		ps.add(ps.reads, ino, -1)
-	})
+	time.AfterFunc(life, func() { ps.takeBack(g) })
+}
+
+// takeBack undoes give.
+func (ps *pages) takeBack(g *givenPages) {
+	skipped := !ps.keepLeased(g) && ps.dropGiven(g.f, g.pageSpan)
+	ps.tails.end(g.last)
+	if g.given.Dropped(); skipped { // if a page only seemed to be locked, its WRITE needs the saved contents
+		ps.dropAll(g.ino, g.off, g.n)
+	}
+	if ps.copies != nil && g.f.kept.mayBeDirty() {
+		time.Sleep(forgetLull)
+		ps.copies.settle(g.ino, forgetLull)
+	}
+	ps.forget(g.ino, g.off, g.was)
+	ps.add(ps.reads, g.ino, -1)
+}
+
+// dropGiven drops pages that f has read. It reports whether it had to leave out some that a request has locked.
+func (ps *pages) dropGiven(f *file, s pageSpan) (skipped bool) {
+	ps.shrinks.await(s.ino)
+	if ps.copies != nil && f.kept.mayBeDirty() {
+		ps.keepSpares(f, s.off, int(s.n))
+	}
+	ps.noteDrop(s.ino)
+	if ps.buffered.on {
+		return ps.upgrades.dropAround(s, ps.dropAll)
+	}
+	ps.dropAll(s.ino, s.off, s.n)
+	return false
 }
 
 // wroteAround drops the cached pages that a direct write of n bytes at off has made stale. The kernel does not do that
@@ -168,6 +199,15 @@ func (ps *pages) give(f *file, writable bool, off int64, data []byte, n int, giv
 func (ps *pages) wroteAround(ino rfs.InodeID, f *file, in *fuse.WriteIn, off int64, n int) {
 	if !f.isBuffered(in) && f.kept.filled.Load() && n > 0 { // the kernel itself updates the pages of a buffered write
 		ps.dropAll(ino, off, int64(n))
+	}
+}
+
+// dropSaved drops the pages of a new hole if their contents may be saved. The kernel would clear a part of a page in
+// place, and a store of the old bytes would then look like no change.
+func (fs *fileSystem) dropSaved(ino rfs.InodeID, off, n int64) {
+	if fs.pages.hasReads(ino) {
+		fs.relieve()
+		fs.pages.dropAll(ino, off, n)
 	}
 }
 

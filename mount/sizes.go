@@ -82,8 +82,7 @@ func (s *sizes) ask(ino rfs.InodeID, pid uint32) {
 	}
 }
 
-// noteDrop notes a READ whose pages the mount is about to drop. A drop also makes the kernel ignore the size in a
-// pending reply.
+// noteDrop notes that the mount is about to drop pages. That also makes the kernel ignore the size in a pending reply.
 func (s *sizes) noteDrop(ino rfs.InodeID) {
 	t := s.entry(ino)
 	t.mu.Lock()

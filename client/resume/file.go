@@ -243,6 +243,14 @@ func (f *File) ReadLockedPages(ctx context.Context, p []byte, off int64, aside f
 	return n, pages, err
 }
 
+func (f *File) LeasePages(ctx context.Context, p []byte, off int64, aside func(<-chan struct{})) (n int, pages *client.Pages, err error) {
+	err = f.do(ctx, func(ctx context.Context, h *client.File) (err error) {
+		n, pages, err = h.LeasePages(ctx, p, off, aside)
+		return err
+	})
+	return n, pages, err
+}
+
 func (f *File) ExpectStores(ctx context.Context) error {
 	return f.do(ctx, func(ctx context.Context, h *client.File) error { return h.ExpectStores(ctx) })
 }

@@ -7,8 +7,8 @@
 // session a Grant: permission to use a part of a file or directory from its own memory. Before another session may do
 // something that conflicts with the grant, the service recalls it.
 //
-// File leases, range leases, delegations of directories (package dircache) and local locks are all grants. Each has an
-// object, a scope, a mode and a number.
+// Leases of files, ranges and pages, delegations of directories (package dircache) and local locks are all grants. Each
+// has an object, a scope, a mode and a number.
 //
 // # An example
 //
@@ -36,7 +36,7 @@
 //   - A recall may overtake the grant that it recalls, and must still take effect. For files and ranges, the numbers
 //     tell which is newer. For names and locks, the recall waits until the grant has arrived.
 //   - A new leader knows the grants of the replicated kinds. It does not know the range leases, so it recalls them
-//     from all users of a file before the file's next use.
+//     from all users of a file before the file's next use. Their answers say who has page leases.
 //
 // # The parts
 //

@@ -19,11 +19,17 @@ type Grant struct {
 // A Scope is the part of an object that a grant covers.
 type Scope struct {
 	Kind Kind
-	Span // used only if Kind is Range
+	Span // used only if Kind is Range or Pages
 }
 
 // A Span is the bytes of a file from one offset up to, but not including, another.
 type Span struct{ From, To int64 }
+
+// Meets reports whether two spans have a byte in common.
+func (x Span) Meets(y Span) bool { return max(x.From, y.From) < min(x.To, y.To) }
+
+// Join returns the shortest span that contains both.
+func (x Span) Join(y Span) Span { return Span{min(x.From, y.From), max(x.To, y.To)} }
 
 // Whole is all bytes that a file can have.
 var Whole = Span{To: math.MaxInt64}
@@ -38,6 +44,7 @@ const (
 	Names              // the names of a directory, tree or link group, and the attributes of its files
 	Locks              // the locks of a file, which the holder manages locally
 	Writes             // the right to begin changes of a file, which each writer has
+	Pages              // some bytes of a shared file, which the holder's kernel caches
 )
 
 // Mode is what a session may do within a scope. Its values are those of attr.CacheMode.
@@ -67,6 +74,7 @@ var kinds = [...]struct {
 	Locks: {endedBy: [...]Mode{Write: Read}, replicated: true},
 	// Only a snapshot or a clone uses this scope.
 	Writes: {endedBy: [...]Mode{Write: Write}, replicated: true},
+	Pages:  {endedBy: [...]Mode{Read: Write, Write: None}},
 }
 
 // Conflicts reports whether a grant of this kind and mode must be recalled before another session uses its scope.
@@ -83,6 +91,7 @@ type Recall struct {
 	Holder rfs.SessionID
 	Object rfs.InodeID
 	Kind   Kind
+	Span   Span   // used only if Kind is Pages
 	Keep   Mode   // the mode that the holder may keep
 	At     uint64 // for a replicated kind, the Raft index of the conflict; later grants are not recalled
 	Number uint64 // from the leader's counter, which rises across leaders

@@ -33,12 +33,14 @@ type file struct {
 	cleared bool                   // no session has a lease of an earlier leader
 	held    []Grant                // in order, disjoint
 	waiting []*Use                 // uses that wait for recalls; their ranges are not leased ahead to others
-	pages   map[rfs.SessionID]bool // sessions whose kernels cache pages, which only writes to targets invalidate
+	pages   map[rfs.SessionID]bool // sessions whose kernels cache pages without a lease, which the targets track
 	resizes int                    // changes of the size under way
 	voids   uint64                 // counts the calls of writeThrough
 	through time.Time              // until then nobody gets a lease
 	recalls int                    // recalls in the interval that began at since
 	since   time.Time
+
+	leasedPages pageLeases
 }
 
 // A Use is a session's request to read or write a range of a shared file. It passes through
@@ -51,6 +53,8 @@ type Use struct {
 	More     []Span   // additional ranges to lease, as far as they do not conflict
 	Through  bool     // suspends all range leases of the file for a while
 	Pages    bool     // suspends them while this session uses the file, because its kernel caches pages
+	Keep     bool     // asks for a page lease; Begin clears it if there is none
+	Change   uint64   // if not 0, it identifies a finished change of the bytes, and the use only recalls their pages
 	Recalls  []Recall // set by Ask: the caller waits for their answers
 	Clearing bool     // set by Ask: the recalls are for leases of an earlier leader
 
@@ -81,6 +85,9 @@ func (l *Leader) Begin(u *Use) {
 	if u.Pages {
 		f.keepPages(u.Holder)
 	}
+	if u.Keep {
+		l.leasePages(f, u)
+	}
 	if u.Through {
 		f.writeThrough(l.now, resizeTime)
 	}
@@ -92,6 +99,10 @@ func (l *Leader) Begin(u *Use) {
 // file is in progress.
 func (l *Leader) Ask(u *Use, size int64, truncating bool) (Lease, bool) {
 	f := l.file(u.Object)
+	if u.Change != 0 && f.cleared {
+		u.Recalls, u.Clearing = l.awaitedBy(f, u), false
+		return Lease{}, len(u.Recalls) == 0
+	}
 	need := u.Span
 	if u.Pages || l.now.Before(f.through) {
 		need = Whole
@@ -123,7 +134,9 @@ func (l *Leader) Ask(u *Use, size int64, truncating bool) (Lease, bool) {
 func (l *Leader) Returned(u *Use) {
 	f := l.file(u.Object)
 	for _, r := range u.Recalls {
-		f.drop(r.Holder, r.Number)
+		if r.Kind == Range {
+			f.drop(r.Holder, r.Number)
+		}
 	}
 	f.cleared, u.voids = f.cleared || u.Clearing, f.voids
 }
@@ -132,6 +145,9 @@ func (l *Leader) Returned(u *Use) {
 func (l *Leader) End(u *Use) {
 	if f := u.waitsIn; f != nil {
 		f.waiting = slices.DeleteFunc(f.waiting, func(w *Use) bool { return w == u })
+	}
+	if f := l.files[u.Object]; f != nil && u.Change != 0 { // the session may have closed the file meanwhile
+		l.forgetUnused(u.Object, f)
 	}
 }
 
@@ -169,8 +185,9 @@ func (l *Leader) lease(f *file, u *Use, truncating bool) Lease {
 	l.number++
 	out, g := Lease{Number: l.number}, u.Grant
 	g.Number = l.number
+	pages := l.pagesOf(f)
 	for i, x := range append([]Span{u.Span}, u.More...) {
-		if g.Span = f.free(u.Holder, x, i > 0); g.From < g.To {
+		if g.Span = pages.free(u.Holder, f.free(u.Holder, x, i > 0)); g.From < g.To {
 			f.add(g)
 			out.Held = append(out.Held, g.Span)
 		}
@@ -218,6 +235,11 @@ func (l *Leader) Left(id rfs.SessionID, ino rfs.InodeID) {
 	f.drop(id, math.MaxUint64)
 	f.cleared = f.cleared && (len(f.held) == had || l.state.HasSession(id))
 	delete(f.pages, id)
+	delete(f.leasedPages.held, id)
+	delete(f.leasedPages.changes, id)
+	if !l.state.HasSession(id) { // it may not have named its last changes
+		l.recallPages(f, id, ino, Whole)
+	}
 	l.forgetUnused(ino, f)
 }
 

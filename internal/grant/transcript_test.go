@@ -127,6 +127,9 @@ func (w *world) handle(event string, a args) {
 	case "applied":
 		l.Applied(a.session(), ino, a.number("at", 0))
 	case "answer": // to the last recall that the session has seen
+		if a.has("keeps") {
+			l.KeepsPages(a.session(), w.sessions[a.session()])
+		}
 		l.Answer(a.session(), w.sessions[a.session()], a.has("pages"))
 	case "unanswered":
 		var all []string
@@ -149,6 +152,8 @@ func (w *world) handle(event string, a args) {
 		w.say("%d holders in the way", l.BeginResize(a.session(), ino, a.has("applied")))
 	case "resized":
 		l.EndResize(ino)
+	case "no-pages":
+		w.say("%v", l.NoPages(a.session(), ino))
 	case "leases":
 		w.sayLeases(ino)
 	case "tries":
@@ -185,10 +190,12 @@ func (w *world) poll(a args) {
 
 func (w *world) begin(a args, ino rfs.InodeID) {
 	spans := a.spans()
-	u := &Use{More: spans[1:], Through: a.has("through"), Pages: a.has("pages")}
+	u := &Use{More: spans[1:], Through: a.has("through"), Pages: a.has("pages"), Keep: a.has("keep"), Change: a.number("change", 0)}
 	u.Grant = Grant{a.session(), ino, Scope{Range, spans[0]}, Mode(a.index(1, modeNames)), a.number("returned", 0)}
 	w.uses[u.Holder] = u
-	w.leader.Begin(u)
+	if w.leader.Begin(u); u.Keep {
+		w.say("may keep the pages")
+	}
 }
 
 // ask takes a use as far as it gets, as a replica does.
@@ -260,7 +267,7 @@ func (w *world) sayConflicts() {
 }
 
 var (
-	kindNames = []string{File: "file", Range: "range", Size: "size", Names: "names", Locks: "locks", Writes: "writes"}
+	kindNames = []string{File: "file", Range: "range", Size: "size", Names: "names", Locks: "locks", Writes: "writes", Pages: "pages"}
 	modeNames = []string{None: "none", Read: "read", Write: "write"}
 )
 
@@ -271,6 +278,8 @@ func describe(r Recall) string {
 	s := fmt.Sprintf("%s: %s of %v down to %s", number(r.Number), kindNames[r.Kind], r.Object, modeNames[r.Keep])
 	if r.Kind.Replicated() {
 		s += fmt.Sprintf(" at %d", r.At)
+	} else if r.Kind == Pages {
+		s += fmt.Sprint(" in ", r.Span)
 	}
 	return s
 }

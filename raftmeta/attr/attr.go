@@ -72,6 +72,8 @@ type Attr struct {
 	// Regain says that the session, which has the file open, is now eligible for a higher cache mode. It gets that
 	// mode by sending another Open.
 	Regain bool
+	// NoPages says that no other session is leasing pages of the file. It is false if that is not known.
+	NoPages bool
 	// Plain says that the inode is known to have no extended attributes.
 	Plain bool
 	// Overwritable says that no other session has the file open and, before cluster version 7, that the file has never

@@ -107,6 +107,8 @@ type Events struct {
 	// RangesWanted writes and commits the file's dirty data, and returns all its range leases with numbers below
 	// number. It reports whether the kernel caches pages of the file.
 	RangesWanted func(ino rfs.InodeID, number uint64) (pages bool)
+	// PagesWanted returns when the kernel has dropped its leased pages in a range. It reports whether others are left.
+	PagesWanted func(ino rfs.InodeID, x Range) (others bool)
 	// Reporting is called before the client reports names that Client.HoldName is holding back. It must call PackFiles
 	// or ReleaseName for all of them, and return promptly.
 	Reporting func()
@@ -126,6 +128,10 @@ type RangeUse struct {
 	Returned uint64  // the session has given back the leases with numbers up to this one
 	Through  bool    // grant no leases of the file for a while
 	Pages    bool    // grant none while this session uses the file, because its kernel caches pages
+	Keep     bool    // the session would like a page lease of the range
+	// Change, if not 0, identifies a finished change of the range. The session only waits until others have dropped
+	// their leased pages there.
+	Change uint64
 }
 
 // A RangeLease gives a session the sole use of some ranges of a file, so that it may cache its writes there.
@@ -133,6 +139,7 @@ type RangeLease struct {
 	Number  uint64
 	Held    []Range
 	Through time.Duration // for how long the service grants no leases of the file
+	Keep    bool          // RangeUse.Keep is granted
 }
 
 // TrustTime is how long a client trusts its caches after it has polled for events. It is a fraction of the session's

@@ -6887,6 +6887,8 @@ type UseRange struct {
 	Returned      uint64                 `protobuf:"varint,5,opt,name=returned,proto3" json:"returned,omitempty"` // the session has given back the leases with numbers up to this one
 	Through       bool                   `protobuf:"varint,6,opt,name=through,proto3" json:"through,omitempty"`   // grant no leases of the file for some time
 	Pages         bool                   `protobuf:"varint,7,opt,name=pages,proto3" json:"pages,omitempty"`       // grant none while the session has the file open: its kernel keeps pages
+	Keep          bool                   `protobuf:"varint,8,opt,name=keep,proto3" json:"keep,omitempty"`         // grant a page lease of the range
+	Change        uint64                 `protobuf:"fixed64,9,opt,name=change,proto3" json:"change,omitempty"`    // not 0: identifies a change of the range; only recall the page leases of others
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6968,6 +6970,20 @@ func (x *UseRange) GetPages() bool {
 		return x.Pages
 	}
 	return false
+}
+
+func (x *UseRange) GetKeep() bool {
+	if x != nil {
+		return x.Keep
+	}
+	return false
+}
+
+func (x *UseRange) GetChange() uint64 {
+	if x != nil {
+		return x.Change
+	}
+	return 0
 }
 
 type Range struct {
@@ -7656,6 +7672,7 @@ type EventDone struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	Pages         bool                   `protobuf:"varint,2,opt,name=pages,proto3" json:"pages,omitempty"` // to a SizeWanted with ranges: as in UseRange
+	Keeps         bool                   `protobuf:"varint,3,opt,name=keeps,proto3" json:"keeps,omitempty"` // to the same: the session has page leases
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7700,6 +7717,13 @@ func (x *EventDone) GetNumber() uint64 {
 func (x *EventDone) GetPages() bool {
 	if x != nil {
 		return x.Pages
+	}
+	return false
+}
+
+func (x *EventDone) GetKeeps() bool {
+	if x != nil {
+		return x.Keeps
 	}
 	return false
 }
@@ -8104,9 +8128,10 @@ type Response struct {
 	Stock         *Stock         `protobuf:"bytes,97,opt,name=stock,proto3" json:"stock,omitempty"`
 	Loss          *Loss          `protobuf:"bytes,104,opt,name=loss,proto3" json:"loss,omitempty"`
 	Damage        []*Damage      `protobuf:"bytes,105,rep,name=damage,proto3" json:"damage,omitempty"`
-	Group         []byte         `protobuf:"bytes,124,opt,name=group,proto3" json:"group,omitempty"`           // to GroupCommand, GroupQuery and GetGroups
-	Awaits        uint64         `protobuf:"varint,125,opt,name=awaits,proto3" json:"awaits,omitempty"`        // nothing was done yet: the command waits for this intent, which another group has to carry out
-	Truncated     uint64         `protobuf:"fixed64,126,opt,name=truncated,proto3" json:"truncated,omitempty"` // to a Request: a clock at or above the tags of all truncations, which later writes must exceed; 0: no news
+	Group         []byte         `protobuf:"bytes,124,opt,name=group,proto3" json:"group,omitempty"`                     // to GroupCommand, GroupQuery and GetGroups
+	Awaits        uint64         `protobuf:"varint,125,opt,name=awaits,proto3" json:"awaits,omitempty"`                  // nothing was done yet: the command waits for this intent, which another group has to carry out
+	Truncated     uint64         `protobuf:"fixed64,126,opt,name=truncated,proto3" json:"truncated,omitempty"`           // to a Request: a clock at or above the tags of all truncations, which later writes must exceed; 0: no news
+	NoPages       bool           `protobuf:"varint,127,opt,name=no_pages,json=noPages,proto3" json:"no_pages,omitempty"` // to a Commit or a Getattr: no other session has a page lease of the file
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8617,12 +8642,20 @@ func (x *Response) GetTruncated() uint64 {
 	return 0
 }
 
+func (x *Response) GetNoPages() bool {
+	if x != nil {
+		return x.NoPages
+	}
+	return false
+}
+
 // RangeLease is the ranges of a file that a session alone may use, and whose bytes it may keep.
 type RangeLease struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	Held          []*Range               `protobuf:"bytes,2,rep,name=held,proto3" json:"held,omitempty"`
 	Through       int64                  `protobuf:"varint,3,opt,name=through,proto3" json:"through,omitempty"` // ns for which the leader grants no leases of the file
+	Keep          bool                   `protobuf:"varint,4,opt,name=keep,proto3" json:"keep,omitempty"`       // the page lease is granted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8676,6 +8709,13 @@ func (x *RangeLease) GetThrough() int64 {
 		return x.Through
 	}
 	return 0
+}
+
+func (x *RangeLease) GetKeep() bool {
+	if x != nil {
+		return x.Keep
+	}
+	return false
 }
 
 // Quota is an account: the bytes and inodes of a directory's tree, of a user or of a group.
@@ -10144,6 +10184,7 @@ type SizeWanted struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
 	Ranges        bool                   `protobuf:"varint,2,opt,name=ranges,proto3" json:"ranges,omitempty"` // the session writes its bytes of the file first, and gives back all range leases with lower numbers than the event's
+	Pages         *Range                 `protobuf:"bytes,3,opt,name=pages,proto3" json:"pages,omitempty"`    // instead of all that, the session gives back the page leases that meet this range
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10190,6 +10231,13 @@ func (x *SizeWanted) GetRanges() bool {
 		return x.Ranges
 	}
 	return false
+}
+
+func (x *SizeWanted) GetPages() *Range {
+	if x != nil {
+		return x.Pages
+	}
+	return nil
 }
 
 type RaftBatch struct {
@@ -12493,7 +12541,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05first\x18\x01 \x01(\rR\x05first\";\n" +
 	"\tUntouched\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
-	"\asession\x18\x02 \x01(\rR\asession\"\xd2\x01\n" +
+	"\asession\x18\x02 \x01(\rR\asession\"\xfe\x01\n" +
 	"\bUseRange\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12'\n" +
 	"\x05range\x18\x02 \x01(\v2\x11.rfs.metapb.RangeR\x05range\x12\x14\n" +
@@ -12501,7 +12549,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04more\x18\x04 \x03(\v2\x11.rfs.metapb.RangeR\x04more\x12\x1a\n" +
 	"\breturned\x18\x05 \x01(\x04R\breturned\x12\x18\n" +
 	"\athrough\x18\x06 \x01(\bR\athrough\x12\x14\n" +
-	"\x05pages\x18\a \x01(\bR\x05pages\"+\n" +
+	"\x05pages\x18\a \x01(\bR\x05pages\x12\x12\n" +
+	"\x04keep\x18\b \x01(\bR\x04keep\x12\x16\n" +
+	"\x06change\x18\t \x01(\x06R\x06change\"+\n" +
 	"\x05Range\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x03R\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\x03R\x02to\"&\n" +
@@ -12545,10 +12595,11 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x03min\x18\x02 \x01(\rR\x03min\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12\x0e\n" +
 	"\x02of\x18\x04 \x01(\rR\x02of\x12\x12\n" +
-	"\x04have\x18\x05 \x01(\rR\x04haveJ\x04\b\x01\x10\x02\"9\n" +
+	"\x04have\x18\x05 \x01(\rR\x04haveJ\x04\b\x01\x10\x02\"O\n" +
 	"\tEventDone\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
-	"\x05pages\x18\x02 \x01(\bR\x05pages\"\x1f\n" +
+	"\x05pages\x18\x02 \x01(\bR\x05pages\x12\x14\n" +
+	"\x05keeps\x18\x03 \x01(\bR\x05keeps\"\x1f\n" +
 	"\aOpeners\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\"&\n" +
 	"\fListSessions\x12\x16\n" +
@@ -12575,7 +12626,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	" \x01(\fR\x05proof\">\n" +
 	"\fReportTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x16\n" +
-	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xa6\x12\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xc1\x12\n" +
 	"\bResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\rR\x06status\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x18\n" +
@@ -12646,12 +12697,14 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06damage\x18i \x03(\v2\x12.rfs.metapb.DamageR\x06damage\x12\x14\n" +
 	"\x05group\x18| \x01(\fR\x05group\x12\x16\n" +
 	"\x06awaits\x18} \x01(\x04R\x06awaits\x12\x1c\n" +
-	"\ttruncated\x18~ \x01(\x06R\ttruncated\"e\n" +
+	"\ttruncated\x18~ \x01(\x06R\ttruncated\x12\x19\n" +
+	"\bno_pages\x18\x7f \x01(\bR\anoPages\"y\n" +
 	"\n" +
 	"RangeLease\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12%\n" +
 	"\x04held\x18\x02 \x03(\v2\x11.rfs.metapb.RangeR\x04held\x12\x18\n" +
-	"\athrough\x18\x03 \x01(\x03R\athrough\"\xbb\x01\n" +
+	"\athrough\x18\x03 \x01(\x03R\athrough\x12\x12\n" +
+	"\x04keep\x18\x04 \x01(\bR\x04keep\"\xbb\x01\n" +
 	"\x05Quota\x12\x18\n" +
 	"\aaccount\x18\x01 \x01(\x04R\aaccount\x12(\n" +
 	"\x05limit\x18\x02 \x01(\v2\x12.rfs.metapb.AmountR\x05limit\x12&\n" +
@@ -12784,11 +12837,12 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x02at\x18\x03 \x01(\x04R\x02at\x12\x14\n" +
 	"\x05names\x18\x04 \x01(\bR\x05names\x12\x14\n" +
 	"\x05locks\x18\x05 \x01(\bR\x05locks\x12\x14\n" +
-	"\x05yield\x18\x06 \x01(\bR\x05yield\":\n" +
+	"\x05yield\x18\x06 \x01(\bR\x05yield\"c\n" +
 	"\n" +
 	"SizeWanted\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x16\n" +
-	"\x06ranges\x18\x02 \x01(\bR\x06ranges\"\xd8\x01\n" +
+	"\x06ranges\x18\x02 \x01(\bR\x06ranges\x12'\n" +
+	"\x05pages\x18\x03 \x01(\v2\x11.rfs.metapb.RangeR\x05pages\"\xd8\x01\n" +
 	"\tRaftBatch\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x0e\n" +
@@ -13324,38 +13378,39 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	180, // 188: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
 	113, // 189: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
 	114, // 190: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	49,  // 191: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	49,  // 192: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	118, // 193: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	119, // 194: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	120, // 195: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	121, // 196: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	123, // 197: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	122, // 198: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	124, // 199: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	181, // 200: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
-	127, // 201: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	49,  // 202: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	126, // 203: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	49,  // 204: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	127, // 205: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	135, // 206: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	95,  // 207: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	133, // 208: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	134, // 209: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	132, // 210: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	170, // 211: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	99,  // 212: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	131, // 213: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
-	49,  // 214: rfs.metapb.ReplicaStatus.addr:type_name -> rfs.metapb.Addr
-	129, // 215: rfs.metapb.ReplicaStatus.borders:type_name -> rfs.metapb.Borders
-	182, // 216: rfs.metapb.ReplicaStatus.census:type_name -> rfs.metapb.Census
-	130, // 217: rfs.metapb.Borders.named:type_name -> rfs.metapb.Border
-	218, // [218:218] is the sub-list for method output_type
-	218, // [218:218] is the sub-list for method input_type
-	218, // [218:218] is the sub-list for extension type_name
-	218, // [218:218] is the sub-list for extension extendee
-	0,   // [0:218] is the sub-list for field type_name
+	79,  // 191: rfs.metapb.SizeWanted.pages:type_name -> rfs.metapb.Range
+	49,  // 192: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	49,  // 193: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	118, // 194: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	119, // 195: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	120, // 196: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	121, // 197: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	123, // 198: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	122, // 199: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	124, // 200: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	181, // 201: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
+	127, // 202: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	49,  // 203: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	126, // 204: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	49,  // 205: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	127, // 206: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	135, // 207: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	95,  // 208: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	133, // 209: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	134, // 210: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	132, // 211: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	170, // 212: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	99,  // 213: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	131, // 214: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
+	49,  // 215: rfs.metapb.ReplicaStatus.addr:type_name -> rfs.metapb.Addr
+	129, // 216: rfs.metapb.ReplicaStatus.borders:type_name -> rfs.metapb.Borders
+	182, // 217: rfs.metapb.ReplicaStatus.census:type_name -> rfs.metapb.Census
+	130, // 218: rfs.metapb.Borders.named:type_name -> rfs.metapb.Border
+	219, // [219:219] is the sub-list for method output_type
+	219, // [219:219] is the sub-list for method input_type
+	219, // [219:219] is the sub-list for extension type_name
+	219, // [219:219] is the sub-list for extension extendee
+	0,   // [0:219] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }

@@ -90,6 +90,16 @@ func (g *grants) asks(id rfs.SessionID) (yes bool) {
 	return yes
 }
 
+// answer notes the answer to a recall that is not replicated.
+func (g *grants) answer(id rfs.SessionID, done *metapb.EventDone) {
+	g.step(func(core *grant.Leader) {
+		if done.GetKeeps() {
+			core.KeepsPages(id, done.GetNumber())
+		}
+		core.Answer(id, done.GetNumber(), done.GetPages())
+	})
+}
+
 // applied notes that the answer to a recall has been applied to the state.
 func (g *grants) applied(id rfs.SessionID, done *metapb.RecallDone) {
 	g.step(func(core *grant.Leader) { core.Applied(id, rfs.InodeID(done.GetInode()), done.GetAt()) })
@@ -110,6 +120,9 @@ func (g *grants) recall(kind grant.Kind, ino rfs.InodeID, held []state.Grant, at
 func eventOf(r grant.Recall) *metapb.Event {
 	if !r.Kind.Replicated() {
 		wanted := &metapb.SizeWanted{Inode: uint64(r.Object), Ranges: r.Kind == grant.Range}
+		if r.Kind == grant.Pages {
+			wanted.Pages = &metapb.Range{From: r.Span.From, To: r.Span.To}
+		}
 		return &metapb.Event{Number: r.Number, Kind: &metapb.Event_SizeWanted{SizeWanted: wanted}}
 	}
 	e := &metapb.Recall{Inode: uint64(r.Object), Mode: uint32(r.Keep), At: r.At, Names: r.Kind == grant.Names, Locks: r.Kind == grant.Locks, Yield: r.Kind == grant.Writes}

@@ -5,18 +5,19 @@ import (
 	"slices"
 
 	"rfs"
+	"rfs/internal/base/random"
 	"rfs/internal/grant"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
 	"rfs/transport/wire"
 )
 
-// The requests that concern range leases. Package grant decides; this file reads the state and waits.
+// The requests that concern range and page leases. Package grant decides; this file reads the state and waits.
 
 // useOf converts a session's UseRange to a grant.Use.
 func useOf(id rfs.SessionID, op *metapb.UseRange) *grant.Use {
 	span := func(x *metapb.Range) grant.Span { return grant.Span{From: x.GetFrom(), To: x.GetTo()} }
-	u := &grant.Use{Through: op.GetThrough(), Pages: op.GetPages()}
+	u := &grant.Use{Through: op.GetThrough(), Pages: op.GetPages(), Keep: op.GetKeep(), Change: op.GetChange()}
 	u.Grant = grant.Grant{Holder: id, Object: rfs.InodeID(op.GetInode()), Mode: grant.Read, Number: op.GetReturned()}
 	u.Scope = grant.Scope{Kind: grant.Range, Span: span(op.GetRange())}
 	if op.GetWrite() {
@@ -71,6 +72,8 @@ func (l *lead) useRange(ctx context.Context, id rfs.SessionID, op *metapb.UseRan
 			}
 			if u.Mode == grant.Write {
 				rep.Ranges = leaseToPB(lease)
+			} else if u.Keep {
+				rep.Ranges = &metapb.RangeLease{Keep: true}
 			}
 			return rep
 		}
@@ -79,6 +82,22 @@ func (l *lead) useRange(ctx context.Context, id rfs.SessionID, op *metapb.UseRan
 		}
 		l.grants.step(func(core *grant.Leader) { core.Returned(u) })
 	}
+}
+
+// recallAll recalls the range and page leases of a file, for a session that would not ask for them. It returns false
+// on a timeout.
+func (l *lead) recallAll(ctx context.Context, id rfs.SessionID, ino rfs.InodeID) bool {
+	all := &metapb.Range{To: grant.Whole.To}
+	return !l.useRange(ctx, id, &metapb.UseRange{Inode: uint64(ino), Range: all, Through: true}).GetPending() &&
+		!l.useRange(ctx, id, &metapb.UseRange{Inode: uint64(ino), Range: all, Change: random.Uint64() | 1}).GetPending()
+}
+
+// noPages returns Response.NoPages. Only a file's users need it, so other requests do not take the lock of the grants.
+func (l *lead) noPages(id rfs.SessionID, ino rfs.InodeID) (none bool) {
+	if l.r.st.Uses(id, ino) {
+		l.grants.step(func(core *grant.Leader) { none = core.NoPages(id, ino) })
+	}
+	return none
 }
 
 // awaitRanges waits for the answers to the recalls that u caused. If a holder has died, or may have died under an

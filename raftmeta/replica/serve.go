@@ -10,7 +10,6 @@ import (
 	"rfs"
 	"rfs/internal/base/parallel"
 	"rfs/internal/base/random"
-	"rfs/internal/grant"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/group"
@@ -192,8 +191,9 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, t *ticket, cmd *met
 			rep.Attr.Writers = r.st.Stale(rfs.SessionID(cmd.GetSession()), rfs.InodeID(op.Setattr.GetInode()))
 		}
 	case *metapb.Command_Commit: // sessions that write without a cache send one after each write
-		if r.st.MayRegain(rfs.InodeID(op.Commit.GetInode()), rfs.SessionID(cmd.GetSession())) {
-			rep = proto.CloneOf(rep)
+		id, ino := rfs.SessionID(cmd.GetSession()), rfs.InodeID(op.Commit.GetInode())
+		rep = proto.CloneOf(rep)
+		if rep.NoPages = l.noPages(id, ino); r.st.MayRegain(ino, id) {
 			rep.Open = &metapb.OpenResult{}
 		}
 	}
@@ -263,7 +263,7 @@ func (r *Replica) opened(ctx context.Context, l *lead, id rfs.SessionID, rep *me
 	ino := rfs.InodeID(rep.GetAttr().GetInode())
 	settled := l.recallCaches(ctx, ino)
 	if settled && r.st.Map().Has(placement.Version2) && r.st.UserCount(ino) > 1 && !l.grants.asks(id) {
-		settled = !l.useRange(ctx, id, &metapb.UseRange{Inode: uint64(ino), Range: &metapb.Range{}, Through: true}).GetPending()
+		settled = l.recallAll(ctx, id, ino)
 	}
 	if !settled {
 		return l.pending()
@@ -282,7 +282,7 @@ func (r *Replica) opened(ctx context.Context, l *lead, id rfs.SessionID, rep *me
 func (r *Replica) serveQuery(ctx context.Context, l *lead, t *ticket, q *metapb.Query) *metapb.Response {
 	id := rfs.SessionID(q.GetSession())
 	if op, ok := q.GetOp().(*metapb.Query_EventDone); ok {
-		l.grants.step(func(core *grant.Leader) { core.Answer(id, op.EventDone.GetNumber(), op.EventDone.GetPages()) })
+		l.grants.answer(id, op.EventDone)
 		return &metapb.Response{}
 	}
 	if no := r.group.ConfirmRead(ctx); no != nil {
@@ -348,6 +348,9 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, t *ticket, q *metapb.
 		return l.pending()
 	}
 	rep.Busy = attr.IsPlainRead(q) && r.isBusy(q, 1) && !t.isLimited()
+	if op := q.GetGetattr(); op != nil && !op.GetFresh() {
+		rep.NoPages = l.noPages(id, rfs.InodeID(op.GetInode()))
+	}
 	l.flows.describe(rep.GetJobs())
 	if op := q.GetListQuotas(); op != nil && op.GetAccount() == 0 {
 		rep.Group = r.groupsMark()

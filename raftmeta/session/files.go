@@ -75,12 +75,14 @@ func (c *Client) Commit(ctx context.Context, ino rfs.InodeID, spec attr.CommitSp
 func (c *Client) UseRange(ctx context.Context, ino rfs.InodeID, use attr.RangeUse) (attr.Attr, attr.RangeLease, error) {
 	op := &metapb.UseRange{
 		Inode: uint64(ino), Range: rangeToPB(use.Range), Write: use.Write, Returned: use.Returned, Through: use.Through, Pages: use.Pages,
+		Keep: use.Keep, Change: use.Change,
 	}
 	for _, x := range use.More {
 		op.More = append(op.More, rangeToPB(x))
 	}
 	a, rep, err := c.For(ino).names.UseRange(ctx, op)
 	lease := attr.RangeLease{Number: rep.GetRanges().GetNumber(), Through: time.Duration(rep.GetRanges().GetThrough())}
+	lease.Keep = rep.GetRanges().GetKeep()
 	for _, x := range rep.GetRanges().GetHeld() {
 		lease.Held = append(lease.Held, attr.Range{From: x.GetFrom(), To: x.GetTo()})
 	}

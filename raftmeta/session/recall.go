@@ -15,6 +15,8 @@ func recallOf(id rfs.SessionID, e *metapb.Event) (grant.Recall, bool) {
 	if w := e.GetSizeWanted(); w != nil {
 		if r.Object, r.Kind = rfs.InodeID(w.GetInode()), grant.Size; w.GetRanges() {
 			r.Kind = grant.Range
+		} else if x := w.GetPages(); x != nil {
+			r.Kind, r.Span = grant.Pages, grant.Span{From: x.GetFrom(), To: x.GetTo()}
 		}
 		return r, true
 	}
@@ -58,6 +60,9 @@ func (c *Client) answerRecall(ctx context.Context, ev *attr.Events, r grant.Reca
 			ev.SizeWanted(r.Object)
 		case r.Kind == grant.Range && ev.RangesWanted != nil:
 			done.Pages = ev.RangesWanted(r.Object, r.Number)
+			done.Keeps = ev.PagesWanted != nil && ev.PagesWanted(r.Object, attr.Range{})
+		case r.Kind == grant.Pages && ev.PagesWanted != nil:
+			ev.PagesWanted(r.Object, attr.Range(r.Span))
 		}
 		_, err = c.service.Query(ctx, &metapb.Query{Session: uint32(r.Holder), Op: &metapb.Query_EventDone{EventDone: done}}, 0)
 		return err

@@ -16,7 +16,7 @@ import (
 )
 
 // Kernels keep pages of files that other clients write, for mappings, sendfile(2) and splice(2). The targets know of
-// these pages, so that each write can wait until the pages that it made stale are gone:
+// those without a lease, so that each write can wait until the pages that it made stale are gone:
 //
 //	reader   NewPages, Read  READ with FlagPages: the target notes the page
 //	         Pages.Dropped   DROPPED, once the kernel has none of these bytes any more
@@ -32,15 +32,14 @@ type Pages struct {
 	read uint32 // identifies this read in READ and DROPPED messages
 
 	mu sync.Mutex
-	// at is the set of targets that have recorded the pages. It is nil if the cluster is too old for that. mu guards
-	// it.
+	// at is the set of targets that have recorded the pages. It is nil if none is to do so. mu guards it.
 	at map[rfs.TargetID]bool
 }
 
-// NewPages returns the pages for a read.
-func (o *Object) NewPages() *Pages {
+// NewPages returns the pages for a read. The targets record them only if noted is set.
+func (o *Object) NewPages(noted bool) *Pages {
 	pg := &Pages{obj: o, read: o.ts.pageReads.Add(1)}
-	if o.ts.Map().Has(placement.Version2) {
+	if noted && o.ts.Map().Has(placement.Version2) {
 		pg.at = map[rfs.TargetID]bool{}
 	}
 	return pg

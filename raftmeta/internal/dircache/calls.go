@@ -296,7 +296,7 @@ func (c *Cache) Commit(ctx context.Context, op *metapb.Commit) (attr.Attr, error
 	}
 	rep, err := c.Sender.Command(ctx, &metapb.Command{Op: &metapb.Command_Commit{Commit: op}})
 	a := attr.FromPB(rep.GetAttr())
-	a.Regain = rep.GetOpen() != nil
+	a.Regain, a.NoPages = rep.GetOpen() != nil, rep.GetNoPages()
 	return a, err
 }
 

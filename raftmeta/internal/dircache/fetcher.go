@@ -47,7 +47,7 @@ func (ft *fetcher) askAttr(ctx context.Context, ino rfs.InodeID, query *metapb.Q
 		ft.atimes.correct(&a)
 	}
 	ft.recordAnswer(q, &a, err)
-	a.Regain = rep.GetOpen() != nil
+	a.Regain, a.NoPages = rep.GetOpen() != nil, rep.GetNoPages()
 	return a, rep, err
 }
 

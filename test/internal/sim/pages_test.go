@@ -1,0 +1,122 @@
+package sim
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"rfs"
+	"rfs/client"
+	"rfs/internal/base/pause"
+	"rfs/placement"
+)
+
+const pageSize = rfs.BlockSize
+
+// A leasedPage is one page in a simulated kernel. It stays until its recall, and for 50 ms more.
+type leasedPage struct {
+	bytes   [pageSize]byte
+	dropped atomic.Bool
+}
+
+func (s *story) leasePage(ctx context.Context, f *client.File, number int) *leasedPage {
+	p := new(leasedPage)
+	_, pages, err := f.LeasePages(s.ctx, p.bytes[:], int64(number)*pageSize, nil)
+	if err != nil && !errors.Is(err, io.EOF) {
+		s.Error(err)
+	}
+	if pages == nil || pages.Recalled() == nil {
+		if p.dropped.Store(true); pages != nil {
+			pages.Dropped()
+		}
+		return p
+	}
+	go func() {
+		_ = pause.Await(ctx, pages.Recalled())
+		pause.For(ctx, 50*time.Millisecond)
+		p.dropped.Store(true)
+		pages.Dropped()
+	}()
+	return p
+}
+
+func TestAChangeRecallsOnlyItsPages(t *testing.T) {
+	tellSeed(t, 1, placement.Newest, func(s *story) {
+		ctx, cancel := context.WithCancel(s.ctx)
+		defer cancel()
+		a, b, x := s.actor("a"), s.actor("b"), []byte("x")
+		const last = 20
+		write := func(f *client.File) error { _, err := f.WriteAt(ctx, x, last*pageSize); return err }
+		for name, change := range map[string]func(f *client.File) error{
+			"write":    write,
+			"O_SYNC":   func(*client.File) error { return write(a.open("O_SYNC", client.OpenWrite|client.OpenSync)) },
+			"append":   func(f *client.File) error { _, _, err := f.Append(ctx, x); return err },
+			"truncate": func(f *client.File) error { return f.Truncate(ctx, last*pageSize+1) },
+			"punch":    func(f *client.File) error { return f.Punch(ctx, last*pageSize, 1) },
+			"msync": func(f *client.File) error {
+				return errors.Join(f.WriteChanged(ctx, x, []byte{0}, last*pageSize), f.Sync(ctx))
+			},
+		} {
+			a.put(name, letters(last*pageSize+10))
+			w, r := a.open(name, client.OpenWrite), b.open(name, client.OpenRead)
+			other, changed := s.leasePage(ctx, r, 0), s.leasePage(ctx, r, last)
+			if s.must(change(w)); other.dropped.Load() || !changed.dropped.Load() {
+				t.Errorf("%s has dropped its page: %v, and another: %v", name, changed.dropped.Load(), other.dropped.Load())
+			}
+		}
+	})
+}
+
+// Writers count in a page each, while replicas crash. No kernel may show less than a write that has returned.
+func TestLeasedPagesAreNeverStale(t *testing.T) {
+	for _, seed := range variants[uint64](1, 2, 3) {
+		tellSeed(t, seed, placement.Newest, func(s *story) {
+			ctx, cancel := context.WithCancel(s.ctx)
+			nodes := []actor{s.actor("a"), s.actor("b"), s.actor("c")}
+			nodes[0].put("f", bytes.Repeat([]byte{0}, len(nodes)*pageSize))
+			var all sync.WaitGroup
+			var hits atomic.Int32
+			for i, node := range nodes {
+				var written atomic.Uint32
+				w, r := node.open("f", client.OpenWrite), nodes[(i+1)%len(nodes)].open("f", client.OpenRead)
+				all.Go(func() {
+					for rng := s.c.rand(10 + i); pause.For(ctx, millis(rng, oneOf(rng, 2, 600))); written.Add(1) {
+						p := binary.BigEndian.AppendUint32(nil, written.Load()+1)
+						if _, err := w.WriteAt(s.ctx, p, int64(i)*pageSize); err != nil {
+							t.Error(err)
+						}
+					}
+				})
+				all.Go(func() {
+					for p := s.leasePage(ctx, r, i); pause.For(ctx, 5*time.Millisecond) && !t.Failed(); {
+						least := written.Load()
+						if p.dropped.Load() {
+							p = s.leasePage(ctx, r, i)
+						} else {
+							hits.Add(1)
+						}
+						if got := binary.BigEndian.Uint32(p.bytes[:]); got < least {
+							t.Errorf("seed %d: page %d shows %d after write %d", seed, i, got, least)
+						}
+					}
+				})
+			}
+			for _, d := range s.c.metas {
+				time.Sleep(time.Second)
+				s.c.crash(d, s.c.rand(1))
+				time.Sleep(3 * time.Second)
+				s.c.startMeta(d)
+			}
+			cancel()
+			if all.Wait(); hits.Load() < 1000 {
+				t.Errorf("seed %d: the kernels have answered only %d reads", seed, hits.Load())
+			}
+		})
+	}
+}
