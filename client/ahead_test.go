@@ -66,3 +66,30 @@ func TestThreadsOfOneHandleReadAhead(t *testing.T) {
 		}
 	})
 }
+
+func TestHandlesShareTheReadAheadOfPages(t *testing.T) {
+	const size, piece = 4 << 20, 16 << 10
+	synctest.Test(t, func(t *testing.T) {
+		fs := newModel(t, 4, 2, 64<<10, 16<<10, 12).client(Config{})
+		f, data, p := create(t, fs, "f"), randomBytes(1, size), make([]byte, piece)
+		write(t, f, data, 0)
+		syncFile(t, f)
+		var ranks []*File
+		for range 4 {
+			r, err := fs.Open(t.Context(), f.Inode(), OpenRead)
+			if err != nil {
+				t.Fatal(err)
+			}
+			ranks = append(ranks, r)
+		}
+		for i := range size / piece {
+			_, _, err := ranks[i%len(ranks)].ReadPages(t.Context(), p, int64(i*piece))
+			if err != nil || !bytes.Equal(p, data[i*piece:][:piece]) {
+				t.Fatalf("piece %d: %v", i, err)
+			}
+		}
+		if hits := fs.counts.Hits.Load(); hits < size/piece*9/10 {
+			t.Errorf("%d of %d reads were read ahead", hits, size/piece)
+		}
+	})
+}

@@ -267,11 +267,7 @@ func (f *File) close(ctx context.Context) error {
 	if ino.stale.isPending() { // stores through a mapping have not waited
 		ino.stale.awaitBriefly(ctx)
 	}
-	ino.mu.Lock()
-	f.closed = true
-	f.ahead.Drop()
-	ino.mu.Unlock()
-	f.sealed.Drop()
+	f.endReads()
 	if err != nil && ino.stripes().Owed.Load() {
 		ino.fs.closeInBackground(f)
 		return err
@@ -280,6 +276,15 @@ func (f *File) close(ctx context.Context) error {
 		return nil
 	}
 	return errors.Join(err, ino.fs.release(ctx, f))
+}
+
+// endReads marks the handle as closed, and frees its read-ahead.
+func (f *File) endReads() {
+	f.ino.mu.Lock()
+	f.closed = true
+	f.ahead.Drop()
+	f.ino.mu.Unlock()
+	f.sealed.Drop()
 }
 
 // begin starts an operation that reads the file, and fileLease.endUse ends it. The handle must have the flags in want.

@@ -63,7 +63,7 @@ func (f *File) readForKernel(ctx context.Context, p []byte, off int64, aside fun
 	}
 	f.ino.repair.notePaged()
 	if !f.Shared() {
-		n, err = f.read(ctx, p, off, zerocopy.Dest{})
+		n, err = f.readInTurns(ctx, p, off)
 		if !f.Shared() { // otherwise a recall may have come before the kernel had the bytes
 			f.ino.lease.endUse()
 			return n, nil, err
@@ -95,6 +95,21 @@ func (f *File) readForKernel(ctx context.Context, p []byte, off int64, aside fun
 		pages = nil
 	}
 	return n, pages, err
+}
+
+// readInTurns reads pages of a file that no other client writes. When ranks go through one file together, the kernel
+// asks for each part only once, through any of their handles. So the handle that has begun keeps reading ahead for all.
+func (f *File) readInTurns(ctx context.Context, p []byte, off int64) (n int, err error) {
+	first := f.ino.pages.reader.Load()
+	if first == nil || first == f || first.flags != f.flags || first.usable(0) != nil || !first.ahead.Continues(off, len(p)) {
+		f.ino.pages.reader.Store(f)
+		return f.read(ctx, p, off, zerocopy.Dest{})
+	}
+	n, err = first.read(ctx, p, off, zerocopy.Dest{})
+	if errors.Is(first.usable(0), ErrClosed) { // its close may have missed what this read has fetched
+		first.endReads()
+	}
+	return n, err
 }
 
 // readPages reads a file that other clients write. The kernel caches whole pages, so it also returns non-zero bytes
@@ -182,6 +197,7 @@ func (pg *Pages) Dropped() {
 // kernelPages holds the state of a file's cached pages that recalls, reads and the mount share.
 type kernelPages struct {
 	leases  pageLeases
+	reader  atomic.Pointer[File]          // see readInTurns
 	awaited atomic.Bool                   // another client's write has had to wait for the pages
 	dropped atomic.Pointer[chan struct{}] // see beginDrop
 }

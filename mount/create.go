@@ -39,7 +39,7 @@ func (fs *fileSystem) Create(cancel <-chan struct{}, in *fuse.CreateIn, name str
 		out.SetAttrTimeout(max(fs.opts.AttrTimeout, attr.KernelTime))
 	}
 	unchanged := a.Ctime == a.Btime // no attributes were set since the file was made
-	fs.opened(h, unchanged && a.Mode&(setUID|setGID) == 0, in.Flags, &out.OpenOut)
+	fs.opened(c, h, unchanged && a.Mode&(setUID|setGID) == 0, in.Flags, &out.OpenOut)
 	return fuse.OK
 }
 

@@ -77,7 +77,7 @@ func (fs *fileSystem) openFlags(flags uint32) client.OpenFlags {
 
 // opened registers f and fills in the reply to its OPEN or CREATE. unprivileged says that the file is known to have no
 // set-ID bits and no capabilities.
-func (fs *fileSystem) opened(f *file, unprivileged bool, flags uint32, out *fuse.OpenOut) {
+func (fs *fileSystem) opened(c *call, f *file, unprivileged bool, flags uint32, out *fuse.OpenOut) {
 	if unprivileged {
 		now := fs.privileged.Load() + 1
 		f.noCaps.Store(now)
@@ -88,7 +88,7 @@ func (fs *fileSystem) opened(f *file, unprivileged bool, flags uint32, out *fuse
 	f.noteTold(f.LastShrink(), f.Size())
 	f.doubtsSize.Store(flags&unix.O_TRUNC == 0 && fs.sizes.mayBeLonger(f.Inode(), f.Size()))
 	keep := fs.kept.open(f.Inode(), f, version, f.Content())
-	if f.direct = !fs.mustCache(flags) && !fs.usesPageCache(f, flags); f.direct {
+	if f.direct = !fs.mustCache(flags) && !fs.usesPageCache(c, f, flags); f.direct {
 		out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
 	} else if f.kept.cached.Add(1); f.buffers() && f.kept.buffering.Add(1) == 1 {
 		f.kept.noCaps.Store(f.noCaps.Load())
@@ -132,7 +132,7 @@ func (fs *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Op
 	if in.Flags&unix.O_ACCMODE != unix.O_RDONLY {
 		fs.writers.note(c, node(in.NodeId))
 	}
-	fs.opened(&file{File: f, opener: c.user()}, false, in.Flags, out)
+	fs.opened(c, &file{File: f, opener: c.user()}, false, in.Flags, out)
 	return fuse.OK
 }
 
@@ -186,7 +186,7 @@ func (fs *fileSystem) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte, 
 		defer fs.pages.buffered.endMove(fs.pages.buffered.beginMove(pageSpan{f.Inode(), off, int64(len(buf))}))
 		setOnce(&f.kept.read)
 		f.kept.notePages()
-		f.kept.habit.notePages(f.direct)
+		f.kept.habit.notePages(len(buf), f.direct)
 		fs.trials.read(&f.trial, len(buf))
 		if err = fs.pages.upgrades.await(c, f, off, len(buf)); err == nil {
 			err = fs.pins.beforeFill(c, f.Inode(), off, len(buf))

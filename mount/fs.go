@@ -66,6 +66,7 @@ type fileSystem struct {
 	users   threadUsers
 	job     uint32 // the session's, as in fair.Key
 	writers writers
+	readers threadProcesses
 	callers callers
 	limited limitedCalls
 	retries retries

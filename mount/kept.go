@@ -72,7 +72,7 @@ func (k *keptPages) open(ino rfs.InodeID, h *file, version, content uint64) bool
 	same := version != 0 && (version == f.version || version == f.found) || content != 0 && content == f.content
 	if f.leased == 0 && !same {
 		f.filled.Store(false)
-		f.habit.reread.Store(false)
+		f.habit.noteChange()
 	}
 	if h.kept = f; h.access == unix.O_RDWR {
 		if f.opened.Add(1); f.mappable.Add(1) == 1 {
@@ -115,7 +115,7 @@ func (k *keptPages) close(ino rfs.InodeID, h *file, version uint64) {
 	}
 	if version != 0 && version != f.found {
 		f.content = 0
-		f.habit.reread.Store(false)
+		f.habit.noteChange()
 	}
 	f.version = max(f.version, version)
 	if f.opens--; f.opens > 0 {

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"rfs/internal/host"
 )
 
 // The kernel's page cache serves short or repeated reads without a request, and holds mapped pages. A long sequential
@@ -17,6 +19,8 @@ import (
 //	an earlier handle would have gained      it was mapped, or read in short steps (readHabit)
 //	another open handle uses it              so that the ranks of a node fetch the file once
 //	the file has up to trialBytes            if it was read here before, or else on trial (pageTrials)
+//	it has up to inputBytes                  from the second process on that opens it
+//	it fits into half the memory             once the node has read as many bytes as it has
 //
 // A writable handle is direct, because the kernel does not report the first store into a mapped page that is already
 // cached. A file whose writer has died is also read directly, because its data may end before its recorded size.
@@ -30,6 +34,10 @@ import (
 
 // smallFile is the most that the kernel reads into its page cache with one request.
 const smallFile = 128 << 10
+
+// inputBytes is the size up to which the ranks that open a file are expected to read the same bytes. A larger file is
+// more likely a checkpoint, of which each streams its own part.
+const inputBytes = 1 << 30
 
 // mustCache reports whether the kernel or the options leave no choice for a new handle. A handle that appends is always
 // direct: the kernel cannot know where its bytes land, and would cut them into several requests at the end of a page.
@@ -45,7 +53,7 @@ func (fs *fileSystem) isCoherent(f *file) bool {
 }
 
 // usesPageCache reports whether a new handle would gain from the page cache, by the rules above.
-func (fs *fileSystem) usesPageCache(f *file, flags uint32) bool {
+func (fs *fileSystem) usesPageCache(c *call, f *file, flags uint32) bool {
 	if flags&(unix.O_ACCMODE|unix.O_DIRECT|unix.O_APPEND) != unix.O_RDONLY || f.Torn() {
 		return false
 	}
@@ -61,16 +69,32 @@ func (fs *fileSystem) usesPageCache(f *file, flags uint32) bool {
 		return false
 	case habit.wantsPages.Load() || f.kept.cached.Load() > 0:
 		return true
+	case size <= trialBytes && (habit.read.Load() > 0 || fs.trials.begin(&f.trial, size)):
+		return true
+	case size > host.Memory()/2:
+		return false
 	}
-	return size <= trialBytes && (habit.reread.Load() || fs.trials.begin(&f.trial, size))
+	return habit.read.Load() >= size || size <= inputBytes && habit.isSecond(fs.readers.of(c.pid, c.began).id)
 }
 
 // A readHabit records how a file has been read so far. It lasts until the kernel forgets the inode.
 type readHabit struct {
-	wantsPages atomic.Bool  // the file was mapped, or read in short steps
-	reread     atomic.Bool  // its current contents have been read before
-	end        atomic.Int64 // end offset of the last short direct read
-	steps      atomic.Int32 // number of consecutive short direct reads that were nearly sequential
+	wantsPages atomic.Bool   // the file was mapped, or read in short steps
+	read       atomic.Int64  // bytes that have been read of its current contents
+	first      atomic.Uint32 // the first process that got a direct handle for reading them
+	end        atomic.Int64  // end offset of the last short direct read
+	steps      atomic.Int32  // number of consecutive short direct reads that were nearly sequential
+}
+
+// noteChange notes that the file has other contents now.
+func (h *readHabit) noteChange() {
+	h.read.Store(0)
+	h.first.Store(0)
+}
+
+// isSecond notes a process that opens the file, and reports whether another has done so before.
+func (h *readHabit) isSecond(process uint32) bool {
+	return !h.first.CompareAndSwap(0, process) && h.first.Load() != process
 }
 
 // After shortSteps consecutive reads of at most shortRead bytes, later opens of the file use the page cache.
@@ -78,7 +102,7 @@ const shortRead, shortSteps = 32 << 10, 16
 
 // noteDirect notes a direct read of n bytes at off.
 func (h *readHabit) noteDirect(off int64, n int) {
-	setOnce(&h.reread)
+	h.read.Add(int64(n))
 	if n > shortRead || h.wantsPages.Load() {
 		return
 	}
@@ -90,8 +114,8 @@ func (h *readHabit) noteDirect(off int64, n int) {
 }
 
 // notePages notes a READ for the page cache. Only a mapping or sendfile(2) sends one through a direct handle.
-func (h *readHabit) notePages(direct bool) {
-	if setOnce(&h.reread); direct {
+func (h *readHabit) notePages(n int, direct bool) {
+	if h.read.Add(int64(n)); direct {
 		setOnce(&h.wantsPages)
 	}
 }

@@ -3,6 +3,7 @@ package mount_test
 import (
 	"bytes"
 	"os"
+	"os/exec"
 	"sync"
 	"testing"
 
@@ -64,6 +65,23 @@ func TestWhichReadsUseThePageCache(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestALargeInputUsesThePageCache(t *testing.T) {
+	a, _ := two(t)
+	const size = 81 << 20
+	for name, before := range map[string]func(path string){
+		"/rank":  func(path string) { check(t, exec.CommandContext(t.Context(), "head", "-c1", path).Run()) },
+		"/epoch": func(path string) { readInSteps(t, open(t, path, unix.O_RDONLY), 0, size, 1<<20) },
+	} {
+		path := create(t, a+name)
+		check(t, unix.Ftruncate(open(t, path, unix.O_WRONLY), size))
+		before(path)
+		fd := open(t, path, unix.O_RDONLY)
+		if readInSteps(t, fd, 0, 1, 1); !hasPage(t, fd) {
+			t.Errorf("the second %s reads directly", name[1:])
+		}
 	}
 }
 
