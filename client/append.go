@@ -289,7 +289,15 @@ func (ap *appender) sharedEnd(ctx context.Context) (fileEnd, error) {
 		a, err := ap.fs.Getattr(ctx, ap.id)
 		return fileEnd{a.Size, noLease}, err
 	}
-	a, err := ap.ranges.ask(ctx, attr.RangeUse{Range: attr.Range{To: math.MaxInt64}, Through: true})
+	// A file's only writer suspends no leases, or each append would keep the next one from leasing the end.
+	ap.mu.Lock()
+	use := attr.RangeUse{Range: attr.Range{To: math.MaxInt64}, Through: ap.crowded}
+	ap.mu.Unlock()
+	a, err := ap.ranges.ask(ctx, use)
+	if err == nil && a.Writers && !use.Through {
+		use.Through = true
+		a, err = ap.ranges.ask(ctx, use)
+	}
 	ap.mu.Lock()
 	at := fileEnd{ap.size.Now(), noLease}
 	ap.crowded = a.Writers

@@ -120,3 +120,24 @@ func TestLeasedPagesAreNeverStale(t *testing.T) {
 		})
 	}
 }
+
+// A truncation suspends range leases, and a reader's pages keep the writer from leasing the whole file.
+func TestASoleAppenderLeasesTheEndAgain(t *testing.T) {
+	tellSeed(t, 1, placement.Newest, func(s *story) {
+		ctx, cancel := context.WithCancel(s.ctx)
+		defer cancel()
+		a := s.actor("a")
+		a.put("f", letters(3*pageSize))
+		w := a.open("f", client.OpenWrite)
+		s.leasePage(ctx, s.actor("b").open("f", client.OpenRead), 0)
+		s.must(w.Truncate(ctx, 2*pageSize))
+		for range 100 {
+			_, _, err := w.Append(ctx, []byte("line\n"))
+			s.must(err)
+			time.Sleep(5 * time.Millisecond)
+		}
+		if a.Stats().RangeLeases == 0 {
+			t.Error("each append has waited for the targets")
+		}
+	})
+}
