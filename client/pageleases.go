@@ -23,8 +23,8 @@ import (
 //	writer   outdate       names bytes that have reached the targets to the leader, in the background
 //	         await         waits for the leader's answer, before write(2) returns
 //
-// The writer holds no lock while it waits, and a store through a mapping does not wait at all, because a kernel may
-// have to write a page before it can drop it.
+// A kernel may have to write a page before it can drop it. So a store through a mapping does not wait at all, and a
+// writer that holds a lock waits for cutTime at most.
 
 // A pageLease covers the bytes of one read. Its allocations are small beside that read's requests.
 type pageLease struct {
@@ -152,7 +152,7 @@ func (sp *stalePages) mark() uint64 {
 // wrote ends a write without a lease.
 func (sp *stalePages) wrote(off, end int64, mark uint64, failed error) {
 	sp.mu.Lock()
-	sp.late = sp.late || failed != nil || sp.buffers.Refusal() != nil
+	sp.late = sp.late && !sp.buffers.Clean() || failed != nil || sp.buffers.Refusal() != nil
 	doubted := sp.late || sp.doubts != mark
 	if sp.mu.Unlock(); doubted {
 		sp.outdate(off, end)

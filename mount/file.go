@@ -353,6 +353,9 @@ func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *fuse.CopyFileRan
 		if n, err = src.CloneRange(c, from, dst.File, to, most); errors.Is(err, rfs.ErrUnsupported) {
 			n, err = src.CopyRange(c, from, dst.File, to, min(most, copyChunk))
 		}
+		if err != nil {
+			dst.kept.leases.end() // as in Write
+		}
 		if n > 0 {
 			return nil
 		}

@@ -49,7 +49,7 @@ func TestWhichReadsUseThePageCache(t *testing.T) {
 		"none":        {"cache=none", 8 << 20, 0, 16, false, false},
 		"direct":      {"", 8 << 20, unix.O_DIRECT, 16, false, false},
 		"large-steps": {"", 1 << 30, 0, 16, false, true},
-		"stream":      {"", 1 << 30, 0, 128 << 10, false, false},
+		"stream":      {"", 2 << 30, 0, 128 << 10, false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if c.options == "" && c.flags == 0 && !mapsDirectHandles(t) {

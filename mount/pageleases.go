@@ -18,6 +18,7 @@ import (
 //	after leaseTime               the mount cannot see whether programs still read them, and other clients can cache
 //	                              the whole file only when this one has no lease
 //	the file ends in the page     a larger size would turn its padding into data (tails.go)
+//	a lock, or a new size         dropGuarded drops all pages, and so does a kernel that applies a new size
 //	a limit is reached            maxLeases or maxSaved
 //	handles come or go            one with O_RDWR, which decides whether the pages can take stores, or the last one
 //
@@ -61,13 +62,14 @@ func (fs *fileSystem) hasPageLeases() bool {
 	return fs.opts.Cache == CacheAuto && fs.c.Map().Has(placement.Version9)
 }
 
-// mayLease decides whether a READ asks for a lease. If so, it returns the channel of the file's leaseEnd.
+// mayLease decides whether a READ asks for a lease if it finds the file shared. If so, it returns the channel of the
+// file's leaseEnd.
 func (fs *fileSystem) mayLease(ctx context.Context, f *file) <-chan struct{} {
-	if !f.Shared() || !fs.hasPageLeases() {
+	if !fs.hasPageLeases() {
 		return nil
 	}
 	ended := f.kept.leases.next()
-	if f.kept.mappable.Load() > 0 && (f.kept.stored.Load() || !fs.checksStores(ctx, f)) {
+	if f.kept.mappable.Load() > 0 && (!f.Shared() || f.kept.stored.Load() || !fs.checksStores(ctx, f)) {
 		return nil
 	}
 	return ended

@@ -52,8 +52,8 @@ type page struct {
 	off int64
 }
 
-// pageTime is how long the kernel may keep a page of a shared file that has no lease, or is recalled at once. It is
-// long enough for a program to get its bytes, and bounds how long the page delays a writer on another client.
+// pageTime is how long the kernel may keep a page of a shared file without a lease. It is long enough for a program to
+// get its bytes, and bounds how long the page delays a writer on another client.
 const pageTime = 200 * time.Microsecond
 
 // maxStoreTime caps the lifetime of pages in a writable mapping. Such pages are written, dropped and read over and
@@ -100,7 +100,7 @@ func (fs *fileSystem) fillPages(ctx context.Context, f *file, writable bool, buf
 	fs.sizes.noteDrop(f.Inode())
 	g := &givenPages{pageSpan: pageSpan{f.Inode(), off, int64(len(buf))}, f: f, given: given, last: last, ended: ended}
 	if !longer {
-		g.whole = min(int64(n), max(min(size, f.Size())-off, 0)) &^ int64(unix.Getpagesize()-1)
+		g.whole = min(int64(n), max(min(size, f.Size(), fs.sizes.lowest(g.ino))-off, 0)) &^ int64(unix.Getpagesize()-1)
 	}
 	ps.give(g, writable, buf[:n])
 	return n, longer, err

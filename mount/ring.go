@@ -133,6 +133,9 @@ func (rs *rings) write(c *call, f *file, p []byte, off int64) int64 {
 	last := rs.fs.pages.tails.begin(f, off+int64(len(p)))
 	defer rs.fs.pages.tails.end(last)
 	n, err := f.WriteAt(c, p, off)
+	if err != nil {
+		f.kept.leases.end() // as in Write
+	}
 	rs.fs.recent.noteChange(c.node)
 	if c.bytes = n; n == 0 {
 		return -int64(c.status(err))

@@ -2,6 +2,7 @@ package mount
 
 import (
 	"context"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -37,6 +38,8 @@ type toldSize struct {
 type toldFile struct {
 	ino        rfs.InodeID
 	size       int64
+	told       time.Time // when the last reply was made
+	least      int64     // the lowest size in the replies since the last pause of crowdTime
 	access     [3]uint32 // mode, owner and group; zero if unknown
 	behind     time.Time // when the kernel last missed a lower size or new permissions; zero once it has them
 	lastShrink uint64    // the highest Attr.Shrunk
@@ -114,8 +117,28 @@ func (s *sizes) tell(a *attr.Attr, pid uint32) (unsure bool) {
 	if a.Size < t.size {
 		t.shrunk = time.Now()
 	}
+	now := time.Now()
+	if a.Size < t.least || now.Sub(t.told) > crowdTime {
+		t.least = a.Size
+	}
+	t.told = now
 	t.size, t.access, t.lastShrink = a.Size, accessOf(a), max(t.lastShrink, a.Shrunk)
 	return t.unsure && a.Size > 0 && time.Since(t.crowded) < crowdTime
+}
+
+// lowest returns the lowest size that the kernel may have, or may be about to apply. It clears the rest of that page
+// when it does.
+func (s *sizes) lowest(ino rfs.InodeID) int64 {
+	t := s.entry(ino)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch {
+	case t.ino != ino || t.size < 0:
+		return math.MaxInt64
+	case time.Since(t.told) > crowdTime:
+		return t.size
+	}
+	return min(t.size, t.least)
 }
 
 func accessOf(a *attr.Attr) [3]uint32 { return [...]uint32{a.Mode, a.UID, a.GID} }
