@@ -128,11 +128,13 @@ func (fs *FS) pagesWanted(id rfs.InodeID, x attr.Range) (others bool) {
 type stalePages struct {
 	*fileState
 
+	// late says that a write has returned before its bytes have landed, so each buffer that lands counts as a change.
+	late atomic.Bool
+	last atomic.Pointer[chan struct{}] // closed when the last request is answered; nil after that
+
 	// mu guards the fields below.
-	late   bool          // a write has returned before its bytes have landed, so each buffer that lands counts as a change
-	doubts uint64        // counts the answers to reports of writes that lacked Attr.NoPages
-	next   *grant.Span   // the bytes for a request that has not been sent yet, or nil
-	last   chan struct{} // closed when the last request is answered; nil after that
+	doubts uint64      // counts the answers to reports of writes that lacked Attr.NoPages
+	next   *grant.Span // the bytes for a request that has not been sent yet, or nil
 }
 
 // noteAnswer notes the answer to a report of writes. mu is held.
@@ -152,8 +154,8 @@ func (sp *stalePages) mark() uint64 {
 // wrote ends a write without a lease.
 func (sp *stalePages) wrote(off, end int64, mark uint64, failed error) {
 	sp.mu.Lock()
-	sp.late = sp.late && !sp.buffers.Clean() || failed != nil || sp.buffers.Refusal() != nil
-	doubted := sp.late || sp.doubts != mark
+	sp.late.Store(sp.late.Load() && !sp.buffers.Clean() || failed != nil || sp.buffers.Refusal() != nil)
+	doubted := sp.late.Load() || sp.doubts != mark
 	if sp.mu.Unlock(); doubted {
 		sp.outdate(off, end)
 	}
@@ -161,9 +163,7 @@ func (sp *stalePages) wrote(off, end int64, mark uint64, failed error) {
 
 // landed notes that the targets have taken a buffer of the stripe that begins at off.
 func (sp *stalePages) landed(off int64) {
-	sp.mu.Lock()
-	late := sp.late
-	if sp.mu.Unlock(); late {
+	if sp.late.Load() {
 		sp.outdate(off, off+sp.layout.StripeSize())
 	}
 }
@@ -178,16 +178,17 @@ func (sp *stalePages) outdate(off, end int64) {
 	case sp.next != nil:
 		*sp.next = sp.next.Join(x)
 	default:
-		before, answered := sp.last, make(chan struct{})
-		sp.next, sp.last = new(x), answered
+		answered := new(make(chan struct{}))
+		before := sp.last.Swap(answered)
+		sp.next = new(x)
 		sp.fs.work.Go(func() { sp.send(before, answered) })
 	}
 }
 
-func (sp *stalePages) send(before <-chan struct{}, answered chan struct{}) {
-	defer close(answered)
+func (sp *stalePages) send(before, answered *chan struct{}) {
+	defer close(*answered)
 	if before != nil {
-		<-before
+		<-*before
 	}
 	sp.mu.Lock()
 	use := attr.RangeUse{Range: attr.Range(*sp.next), Change: random.Uint64() | 1}
@@ -200,31 +201,21 @@ func (sp *stalePages) send(before <-chan struct{}, answered chan struct{}) {
 	if err != nil { // as a rule, the file or the session has ended
 		sp.fs.log.Debug("could not recall the pages of other clients", "inode", sp.id, "err", err)
 	}
-	sp.mu.Lock()
-	defer sp.mu.Unlock()
-	if sp.last == answered {
-		sp.last = nil
-	}
+	sp.last.CompareAndSwap(answered, nil)
 }
 
-func (sp *stalePages) isPending() bool {
-	sp.mu.Lock()
-	defer sp.mu.Unlock()
-	return sp.last != nil
-}
+func (sp *stalePages) isPending() bool { return sp.last.Load() != nil }
 
 // await waits until other clients have dropped all pages that this client's finished changes have made stale: those
 // with a lease, and those that the targets have noted.
 func (sp *stalePages) await(ctx context.Context) error {
-	sp.mu.Lock()
-	answered := sp.last
-	sp.mu.Unlock()
+	answered := sp.last.Load()
 	if err := sp.stripes().AwaitPages(ctx); err != nil || answered == nil {
 		return err
 	}
 	ctx, done := sp.fs.work.Call(ctx)
 	defer done()
-	return pause.Await(ctx, answered)
+	return pause.Await(ctx, *answered)
 }
 
 // awaitBriefly is await for a caller that may itself hold up the drop. It gives up after cutTime.
