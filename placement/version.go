@@ -31,7 +31,7 @@ const (
 	// Version8 lets the targets convert their stores to format 2, and adds the messages between them that build on it.
 	Version8 Version = 8
 	// Version9 records which members of a slot have all synced writes, and which targets the admin has declared lost.
-	// It adds the records of unsynced writes, replaced files, tenures and kept packs.
+	// It adds the records of unsynced writes, replaced files, tenures and kept packs, and the page leases.
 	Version9 Version = 9
 	// Newest is the highest version that this program understands.
 	Newest = Version9

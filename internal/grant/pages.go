@@ -140,5 +140,6 @@ func (l *Leader) KeepsPages(id rfs.SessionID, number uint64) {
 // name the bytes that it has written so far.
 func (l *Leader) NoPages(id rfs.SessionID, ino rfs.InodeID) bool {
 	f := l.files[ino]
-	return f != nil && f.cleared && l.pagesOf(f).free(id, Whole) == Whole
+	// Of two holders one is another session, which saves a scan of 1 000 readers.
+	return f != nil && f.cleared && len(f.leasedPages.held) < 2 && l.pagesOf(f).free(id, Whole) == Whole
 }
