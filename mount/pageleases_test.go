@@ -2,6 +2,7 @@ package mount_test
 
 import (
 	"bytes"
+	"fmt"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -27,14 +28,40 @@ func TestCachedPagesOutlastOtherChanges(t *testing.T) {
 	}
 }
 
-// Two nodes have only read their writable mappings, and then store into the same page without msync.
+// The first stores show while an older lease of another file still holds, so they have not waited for theirs to end.
 func TestFirstStoresIntoLeasedMappings(t *testing.T) {
 	a, b := two(t)
+	round := 0
+	eventually(t, "lease that outlasts the stores", func() bool { // it may run out on a slow machine
+		round++
+		older, name := fmt.Sprint("/older", round), fmt.Sprint("/f", round)
+		w := syncedZeros(t, a+older, 1<<20)
+		fd := open(t, b+older, unix.O_RDONLY)
+		check(t, write(w, []byte("shared"), 1<<20))
+		readInSteps(t, fd, 0, 1, 1)
+		storeAfterReading(t, a+name, b+name)
+		return hasPage(t, fd)
+	})
+}
+
+// syncedZeros returns a new file whose size other nodes find at once. A node that has seen a lower size leases no pages
+// beyond it for 1 s.
+func syncedZeros(t *testing.T, path string, size int) (fd int) {
+	t.Helper()
+	fd = open(t, path, unix.O_WRONLY|unix.O_CREAT)
+	check(t, write(fd, make([]byte, size), 0))
+	check(t, unix.Fsync(fd))
+	return fd
+}
+
+// storeAfterReading has two nodes read their writable mappings, and then store into the same page without msync.
+func storeAfterReading(t *testing.T, a, b string) {
+	t.Helper()
 	const size = 1 << 20
-	create(t, a+"/f", make([]byte, size)...)
+	syncedZeros(t, a, size)
 	var maps [2][]byte
-	for i, dir := range []string{a, b} {
-		maps[i] = mapShared(t, open(t, dir+"/f", unix.O_RDWR), size)
+	for i, path := range []string{a, b} {
+		maps[i] = mapShared(t, open(t, path, unix.O_RDWR), size)
 	}
 	for _, m := range [][]byte{maps[0], maps[1], maps[0]} {
 		if bytes.Count(m, []byte{0}) != size {
@@ -45,7 +72,7 @@ func TestFirstStoresIntoLeasedMappings(t *testing.T) {
 	for _, m := range maps {
 		eventually(t, "both stores", func() bool { return string(m[:2]) == "ab" })
 	}
-	content(t, a+"/f", "ab"+string(make([]byte, size-2)))
+	content(t, a, "ab"+string(make([]byte, size-2)))
 }
 
 func TestAStoreRefillsAHoleInALeasedMapping(t *testing.T) {
