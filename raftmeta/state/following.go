@@ -11,6 +11,7 @@ import (
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/internal/grouppb"
+	"rfs/raftmeta/internal/route"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -62,6 +63,9 @@ func (s *Machine) follow(t *Tx, op *grouppb.Followed) *metapb.Response {
 	if err != nil {
 		return metapb.Refuse(wire.StatusInvalid, "the first group's map: %v", err)
 	}
+	if has, got := s.cluster.groups.self.GetBlocks(), op.GetBlocks(); len(got) > len(has) && s.cluster.has(placement.Version9) && !extendsBlocks(has, got) {
+		return metapb.Refuse(wire.StatusInvalid, "the blocks %v cannot replace this group's %v", got, has)
+	}
 	for _, c := range op.GetReturns() { // before the new map lets the queue drop entries
 		s.queue.followReturns(t, attr.UUIDFrom(c.GetTarget()), c.GetReturns())
 	}
@@ -87,6 +91,12 @@ func (s *Machine) follow(t *Tx, op *grouppb.Followed) *metapb.Response {
 	}
 	s.cluster.groups.putSelf(t, self)
 	return &metapb.Response{}
+}
+
+// extendsBlocks reports whether a new list keeps the group's blocks, and adds only such as can be lent. Any other list
+// would move inodes and accounts between groups.
+func extendsBlocks(has, got []uint32) bool {
+	return slices.Min(got) >= route.FirstLent && !slices.ContainsFunc(has, func(b uint32) bool { return !slices.Contains(got, b) })
 }
 
 // followReturns is like again, if the first group has seen the target register again.

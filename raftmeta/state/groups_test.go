@@ -194,6 +194,18 @@ func (m *machine) checkUsage() {
 	}
 }
 
+func TestAGroupOnlyGainsLentBlocks(t *testing.T) {
+	const own = route.FirstLent
+	_, further, _, _ := twoGroups(t)
+	follow := func(blocks ...uint32) *metapb.Response {
+		return further.do(0, (&grouppb.Command{Op: &grouppb.Command_Followed{Followed: &grouppb.Followed{Blocks: blocks}}}).Wrap())
+	}
+	further.want(follow(0, own), wire.StatusInvalid)
+	further.want(follow(own+1, own+2), wire.StatusInvalid)
+	further.want(follow(own, own+2), wire.StatusOK)
+	further.checkUsage()
+}
+
 func TestAStubCountsForNothing(t *testing.T) {
 	first, _, _, _ := twoGroups(t)
 	for _, line := range []string{"rename d/b d/c", "rename d/c d/b"} {
