@@ -65,7 +65,11 @@ func uncheckedGroup(t testing.TB, version placement.Version, self *grouppb.Self)
 	t.Helper()
 	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem(), Logger: silent{}})
 	metatest.OK(t, err)
-	t.Cleanup(func() { metatest.OK(t, db.Close()) })
+	t.Cleanup(func() {
+		if err := db.Close(); err != nil {
+			t.Error(err) // a panic in Apply leaks an iterator, and Fatal would swallow that panic
+		}
+	})
 	b := db.NewBatch()
 	metatest.OK(t, initialState(b, HalfA, metatest.ClusterID, version, []attr.Member{{ID: 1}}, 1000, self))
 	metatest.OK(t, b.Commit(pebble.NoSync))
