@@ -63,6 +63,9 @@ func (s *Machine) follow(t *Tx, op *grouppb.Followed) *metapb.Response {
 	if err != nil {
 		return metapb.Refuse(wire.StatusInvalid, "the first group's map: %v", err)
 	}
+	if m != nil && !m.Has(placement.Version8) { // the commands of a further group rely on all that came before it
+		return metapb.Refuse(wire.StatusInvalid, "the first group's map has a cluster version without groups")
+	}
 	if has, got := s.cluster.groups.self.GetBlocks(), op.GetBlocks(); len(got) > len(has) && s.cluster.has(placement.Version9) && !extendsBlocks(has, got) {
 		return metapb.Refuse(wire.StatusInvalid, "the blocks %v cannot replace this group's %v", got, has)
 	}

@@ -206,6 +206,12 @@ func TestAGroupOnlyGainsLentBlocks(t *testing.T) {
 	further.checkUsage()
 }
 
+func TestAGroupRefusesAMapFromBeforeGroups(t *testing.T) {
+	_, further, _, _ := twoGroups(t)
+	old := &grouppb.Followed{Map: newMachineAt(t, placement.Version3).s.cluster.mapBytes}
+	further.want(further.do(0, (&grouppb.Command{Op: &grouppb.Command_Followed{Followed: old}}).Wrap()), wire.StatusInvalid)
+}
+
 func TestAStubCountsForNothing(t *testing.T) {
 	first, _, _, _ := twoGroups(t)
 	for _, line := range []string{"rename d/b d/c", "rename d/c d/b"} {
