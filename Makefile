@@ -14,6 +14,8 @@ PYTHONDIR ?= $(shell $(PYTHON) -c 'import site; print(*site.getsitepackages(), s
 TAGS    ?=
 # The oldest glibc with which the packages run: RHEL 8's.
 GLIBC := 2.28
+# Debian for amd64 also builds the packages for arm64.
+ARM64 ?= $(shell grep -qsx ID=debian /etc/os-release && [ "$$(uname -m)" = x86_64 ] && echo yes)
 
 # With CDPATH, cd prints the directory, or goes to another one of that name.
 unexport CDPATH
@@ -66,7 +68,7 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build: ## build bin/: with RDMA and DPDK where their headers are (RDMA= for without both), else static; with the C libraries where a compiler is; it says what it left out
-	for m in $(MODULES); do $(BUILD_ENV) go build -C $$m -ldflags '$(strip $(LDFLAGS) $(LINK))' -o '$(CURDIR)/bin/' ./cmd/... || exit 1; done
+	for m in $(MODULES); do $(BUILD_ENV) go build -C $$m -ldflags '$(strip $(LDFLAGS) $(LINK))' -o '$(or $(PROGRAMS_OUT),$(CURDIR)/bin)/' ./cmd/... || exit 1; done
 	$(if $(CLIBS),$(LIBRFS),@echo 'build: librfs and the library of `rfs run` are left out. They take gcc and libc6-dev (RHEL: glibc-devel)')
 	@[ -n '$(RDMA)' ] || echo 'build: RDMA is left out. It takes gcc and libibverbs-dev (RHEL: rdma-core-devel): scripts/deps.sh packages'
 	@[ -n '$(DPDK)' ] || echo 'build: DPDK is left out. It takes RDMA, pkg-config and libdpdk-dev (RHEL: dpdk-devel): scripts/deps.sh packages'
@@ -222,14 +224,14 @@ ifneq ($(CLIBS),)
 	@[ -n '$(PYTHONDIR)$(DESTDIR)' ] || echo 'install: Python finds the module rfs after: pip install $(PREFIX)/share/rfs/python'
 endif
 
-packages: $(NFPM) ## .deb, .rpm and a tarball of the programs and libraries, always with RDMA and DPDK and for glibc 2.28 and later, into bin/packages
+packages: $(NFPM) ## .deb, .rpm and a tarball of the programs and libraries, always with RDMA and DPDK and for glibc 2.28 and later, into bin/packages; Debian also builds those for arm64, unless ARM64=
 	@scripts/deps.sh packages
 	rm -rf bin/packages
 	packaging/oldlibc.sh $(GLIBC) bin/packages/libc
 	@$(MAKE) --no-print-directory install DESTDIR=bin/packages/tree PREFIX=/usr MOUNTDIR=/usr/sbin UNITDIR=/usr/lib/systemd/system \
 		RDMA=rdma DPDK=dpdk LINK='-extldflags "-L$(CURDIR)/bin/packages/libc"' \
 		LIBDIR=/usr/lib PYTHONDIR= CLIBS_OUT=../bin/packages/lib CLIBS_LINK='-s -L../bin/packages/libc'
-	packaging/build.sh $(NFPM) $(VERSION) $(GLIBC)
+	packaging/build.sh $(NFPM) $(VERSION) $(GLIBC) $(if $(ARM64),arm64)
 
 $(NFPM):
 	GOBIN=$@.d go install github.com/goreleaser/nfpm/v2/cmd/nfpm@$(NFPM_VERSION)
@@ -238,7 +240,7 @@ $(NFPM):
 test-fresh: ## make test and make demo in a new Debian with only Go, git and make, on what is committed: WHO=root in a clone, and WHO=user in a source archive; takes PKG
 	status=0; for who in $(or $(WHO),root user); do scripts/fresh.sh scripts/firstrun.sh $$who '$(PKG)' || status=1; done; exit $$status
 
-test-packages: ## install the packages in a new Debian beside files of the first release, use and remove them; upgrade those of each release; ONLY=install or ONLY=4 for one step
+test-packages: ## install the packages in a new Debian beside files of the first release, use and remove them; upgrade those of each release; run those for arm64 in a guest; ONLY=install, arm64 or 4 for one step
 	packaging/test.sh $(ONLY)
 
 test-files: ## 100 000 files in one directory of a real cluster, made, listed and removed

@@ -1,17 +1,30 @@
 #!/usr/bin/env bash
-# usage: packaging/test.sh [install|N]...
+# usage: packaging/test.sh [install|arm64|N]...
 # Tries the packages in a new Debian (scripts/fresh.sh). The default is all steps:
 #
 #   install  installs them where release 0.1 has stored files, reads these files, uses the libraries, removes the
 #            packages, and looks for anything left behind; then it does the same with `git clone` and `make install`
+#   arm64    builds those for arm64 on this machine, and runs their programs and the preload library in a guest of the rig
 #   N        upgrades the packages of release 0.N to today's; 0.1 had none
 set -euo pipefail
 cd "$(dirname "$0")/.."
+
+try_arm64() (
+	make --no-print-directory packages ARM64=yes
+	dir=$(mktemp -d)
+	trap 'rm -rf "$dir"' EXIT
+	for deb in bin/packages/arm64/*_arm64.deb; do dpkg-deb -x "$deb" "$dir"; done
+	install -D packaging/test.sh "$dir/packaging/test.sh"
+	RIG_GUEST=arm64 TMPDIR=/tmp env -C "$dir" "$PWD/scripts/rig/rig" -b qemu -m 4096 -w "$dir" bash packaging/test.sh inside arm64
+)
+
 if [ "${1:-}" != inside ]; then
 	read -ra releases < <(scripts/released.sh list)
-	[ $# != 0 ] || set -- install "${releases[@]:1}"
-	for step; do [ "$step" = install ] || scripts/released.sh commit "$step" >/dev/null; done
-	for step; do scripts/fresh.sh --caches packaging/test.sh inside "$step"; done
+	[ $# != 0 ] || set -- install arm64 "${releases[@]:1}"
+	for step; do [[ $step =~ ^(install|arm64)$ ]] || scripts/released.sh commit "$step" >/dev/null; done
+	for step; do
+		if [ "$step" = arm64 ]; then try_arm64; else scripts/fresh.sh --caches packaging/test.sh inside "$step"; fi
+	done
 	exit
 fi
 
@@ -102,9 +115,20 @@ upgrade() {
 	rm -rf /tmp/old
 }
 
+if [ "$2" = arm64 ]; then
+	cp -r usr /
+	for p in 'rfsd version' 'rfs-s3 version' 'rfs-bench --help'; do quiet $p; done
+	rfs demo --source /usr/share/rfs --mib 16
+	cluster rfs 'head -c 8M /dev/urandom | tee /tmp/want >/mnt/rfs/big
+		RFS_PRELOAD_EAGER=1 rfs run --debug -- dd if=/mnt/rfs/big of=/tmp/big bs=1M 2>&1 | busybox grep "by ring: read [1-9]"
+		busybox cmp /tmp/want /tmp/big'
+	say "those for arm64 run on $(uname -rm)"
+	exit
+fi
+
 quiet apt-get -qq update
 quiet apt-get -qq -y --no-install-recommends install systemd-sysv procps curl fuse3 python3-numpy rpm
-quiet make packages
+quiet make packages ARM64=
 if [ "$2" != install ]; then
 	upgrade "$2"
 	exit

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# usage: scripts/deps.sh [--optional] [demo|bench|figures|programs|test|lint|pip|slurm|site|s3|packages]
+# usage: scripts/deps.sh [--optional] [demo|bench|figures|programs|test|lint|pip|slurm|site|s3|packages|cross]
 # Installs the missing packages for `make demo`, `make bench-...`, `make test`, `make lint`, `make test-slurm`, `make test-site`, `make test-s3` or `make packages`, with apt
 # on Debian and Ubuntu. On other systems it prints the names of the packages. Go itself must be installed already.
 # With --optional, a user other than root is only told what is missing, and the script succeeds.
@@ -29,6 +29,7 @@ packages)
 	need=("gcc:gcc libc6-dev:gcc glibc-devel" "objdump:binutils:binutils" "pkg-config:pkg-config:pkgconf-pkg-config"
 		"pc.libibverbs:libibverbs-dev libc6-dev:rdma-core-devel" "pc.libdpdk:libdpdk-dev:dpdk-devel")
 	;;
+cross) need=("aarch64-linux-gnu-gcc:gcc-aarch64-linux-gnu libc6-dev-arm64-cross:gcc-aarch64-linux-gnu") ;;
 test)
 	# scripts/cluster.sh needs ip and nsenter. Tests run the other programs on a mount.
 	need+=("git:git:git" "tar:tar:tar" "rsync:rsync:rsync"
@@ -43,7 +44,7 @@ test)
 lint) need=("${lint[@]}") ;;
 pip) need=("py.pip:python3-pip:python3-pip") ;;
 *)
-	echo "usage: scripts/deps.sh [--optional] [demo|bench|figures|programs|test|lint|pip|slurm|site|s3|packages]" >&2
+	echo "usage: scripts/deps.sh [--optional] [demo|bench|figures|programs|test|lint|pip|slurm|site|s3|packages|cross]" >&2
 	exit 2
 	;;
 esac
@@ -100,7 +101,7 @@ if [ ${#debs[@]} -gt 0 ]; then
 	fi
 fi
 
-if [[ ! $for_what =~ ^(packages|lint|pip)$ && ! -e /dev/fuse ]]; then
+if [[ ! $for_what =~ ^(packages|cross|lint|pip)$ && ! -e /dev/fuse ]]; then
 	modprobe fuse 2>/dev/null || true
 	[ -e /dev/fuse ] || {
 		echo "deps: /dev/fuse is missing: run 'modprobe fuse' as root; in a container start it with --device /dev/fuse --cap-add SYS_ADMIN" >&2

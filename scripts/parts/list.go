@@ -72,6 +72,7 @@ func all() []part {
 			{name: "fresh-user-quick", command: "make test-fresh WHO=user " + allButSlow},
 			{name: "fresh-user-slow", command: "make test-fresh WHO=user PKG=slow"},
 			{name: "packages-install", command: "make test-packages ONLY=install"},
+			{name: "packages-arm64", command: "make test-packages ONLY=arm64"},
 		},
 		numbered(2, lastRelease, part{name: "packages", command: "make test-packages ONLY={n}"}),
 		[]part{

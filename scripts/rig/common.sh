@@ -41,6 +41,16 @@ install() {
 	apt-get -qq -y --no-install-recommends install "$@" </dev/null >/dev/null || die "cannot install $*"
 }
 
+# use_guest_apt gives apt the guest's architecture from now on, with lists of its own in ./apt.
+use_guest_apt() {
+	mkdir -p apt/{lists,archives}/partial
+	: >apt/status
+	printf '%s "%s";\n' APT::Architecture "$arch" APT::Architectures "$arch" APT::Sandbox::User "$(id -un)" \
+		Dir::State::lists "$PWD/apt/lists" Dir::State::status "$PWD/apt/status" Dir::Cache "$PWD/apt" >apt/conf
+	export APT_CONFIG=$PWD/apt/conf
+	apt-get -qq update || true
+}
+
 # unpack PACKAGE [TAR-OPTION...] extracts files of a Debian package that is not installed.
 unpack() {
 	local pkg=$1 dir rc=0

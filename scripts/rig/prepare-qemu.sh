@@ -15,14 +15,10 @@ made=$(cat "$here/prepare-qemu.sh" "$here/init-qemu" | sha256sum)
 rm -rf initrd tree root apt
 mkdir -p tree initrd/bin initrd/mods initrd/proc initrd/sys initrd/dev initrd/new
 
-# make_root unpacks a small Debian. From now on apt has the guest's architecture, and lists of its own.
+# make_root unpacks a small Debian.
 make_root() {
-	mkdir -p apt/{lists,archives}/partial root/{proc,sys,dev,run,root}
-	: >apt/status
-	printf '%s "%s";\n' APT::Architecture "$arch" APT::Architectures "$arch" APT::Sandbox::User "$(id -un)" \
-		Dir::State::lists "$boot/apt/lists" Dir::State::status "$boot/apt/status" Dir::Cache "$boot/apt" >apt/conf
-	export APT_CONFIG=$boot/apt/conf
-	apt-get -qq update || true
+	mkdir -p root/{proc,sys,dev,run,root}
+	use_guest_apt
 	apt-get -qq -y -d --no-install-recommends install bash dash coreutils util-linux mount hostname busybox-static >/dev/null
 	for deb in apt/archives/*.deb; do dpkg-deb -x "$deb" root; done
 	mkdir -p root/tmp && chmod 1777 root/tmp
