@@ -30,6 +30,7 @@ func all() []part {
 	const sim = "make sim RELEASES=0 "
 	const allButSlow = "PKG='quick serial s3 counts'"
 	const upgrades = `PKG='./test/internal/cluster -count 1 -run "Upgrade|Stay"'`
+	const mappings = "RIG_RUN='TestMmap|Mapped|WrittenPages|CachedReadsFollow|AppendsOfManyParts'"
 	return slices.Concat(
 		[]part{
 			{name: "gate-lint", command: "make -k lint api"},
@@ -38,6 +39,8 @@ func all() []part {
 			{name: "gate-rest", command: "make test INVARIANTS=1 PKG='serial s3 counts'"},
 			{name: "gate-sim", command: sim + "SEEDS=16 SIMFLAGS='-run TestSeeds -short'"},
 			{name: "gate-roce", command: "make test-rdma RIG=roce RDMA_PKG='./cgo/ibverbs ./verbs ./rdma'"},
+			// With the tag, it shares the compiled packages with gate-slow.
+			{name: "gate-kernel", command: "GOFLAGS=-tags=invariants make test-kernels GUESTS=6.1 " + mappings},
 		},
 		[]part{
 			{name: "release-1", command: "make test RACE=1 RELEASES=1 " + upgrades},
