@@ -40,7 +40,8 @@ func again(t *testing.T, dir, options string) string {
 }
 
 func testMappingAsBuffer(t *testing.T, a, b string) {
-	const size, from, to = 256 << 10, 5000, 200_000
+	page := os.Getpagesize()
+	from, to, size := page+904, page+195_904, 192<<10+16*page // the first page lies outside the buffer
 	type scene struct {
 		here, there string
 		fd          int
@@ -57,15 +58,15 @@ func testMappingAsBuffer(t *testing.T, a, b string) {
 			mapShared(t, s.fd, 4096)
 		},
 		"longer file": func(t *testing.T, s *scene) {
-			check(t, unix.Ftruncate(s.fd, size+1))
+			check(t, unix.Ftruncate(s.fd, int64(size+1)))
 			s.want = append(s.want, 0)
 		},
 		"write beside it": func(t *testing.T, s *scene) {
-			check(t, write(s.fd, []byte("near"), from-4))
+			check(t, write(s.fd, []byte("near"), int64(from-4)))
 			copy(s.want[from-4:], "near")
 		},
 		"another client": func(t *testing.T, s *scene) {
-			check(t, write(open(t, s.there, unix.O_RDWR), []byte("far"), to))
+			check(t, write(open(t, s.there, unix.O_RDWR), []byte("far"), int64(to)))
 			copy(s.want[to:], "far")
 		},
 		"read-ahead": func(t *testing.T, s *scene) { mapAgain(t, s); s.m[0], s.want[0] = 7, 7 },
@@ -110,10 +111,7 @@ func testMappingAsBuffer(t *testing.T, a, b string) {
 	})
 	// The fault reads the buffer's last page ahead in a READ of its own, which the mount cannot refuse.
 	run("read-ahead of one page", func(t *testing.T, s *scene) {
-		apart := to + 2*os.Getpagesize()
-		if apart >= size {
-			t.Skip("the pages are too large for this file")
-		}
+		apart := to + 2*page
 		for _, at := range []int{to, apart} { // each write drops its page
 			check(t, write(s.fd, s.want[at:][:1], int64(at)))
 		}
@@ -124,12 +122,13 @@ func testMappingAsBuffer(t *testing.T, a, b string) {
 	})
 	run("removed file", func(t *testing.T, s *scene) { check(t, os.Remove(s.here)); mapShared(t, s.fd, 4096) }, ends["load"])
 	run("overwritten", mapAgain, func(t *testing.T, s *scene) {
-		check(t, write(s.fd, []byte("later"), 50_000))
-		check(t, unix.Fallocate(s.fd, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, 60_000, 10_000))
-		check(t, errors.Join(unix.Ftruncate(s.fd, 100_000), unix.Ftruncate(s.fd, size)))
-		copy(s.want[50_000:], "later")
-		clear(s.want[60_000:70_000])
-		clear(s.want[100_000:])
+		written, hole, cut := from+45_000, from+55_000, from+95_000
+		check(t, write(s.fd, []byte("later"), int64(written)))
+		check(t, unix.Fallocate(s.fd, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, int64(hole), 10_000))
+		check(t, errors.Join(unix.Ftruncate(s.fd, int64(cut)), unix.Ftruncate(s.fd, int64(size))))
+		copy(s.want[written:], "later")
+		clear(s.want[hole:][:10_000])
+		clear(s.want[cut:])
 		ends["msync"](t, s)
 	})
 }
