@@ -6,6 +6,8 @@ RDMA := $(shell gcc -E -include infiniband/verbs.h -x c /dev/null >/dev/null 2>&
 
 # The same goes for DPDK, in a build with RDMA.
 DPDK := $(if $(RDMA),$(shell pkg-config --exists libdpdk 2>/dev/null && echo dpdk))
+# On arm64, pkg-config names a flag for DPDK that cgo would refuse.
+export CGO_CFLAGS_ALLOW ?= -moutline-atomics
 
 .PHONY: rig test-rdma test-dpdk test-kernels rig-shell
 
