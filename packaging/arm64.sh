@@ -20,10 +20,11 @@ get_headers() (
 
 scripts/deps.sh cross
 [ -s "$sysroot/libdpdk.pc" ] || get_headers
+unset CGO_CFLAGS CGO_CPPFLAGS CGO_LDFLAGS # these, and the flags of make, are meant for the host
 export CC=aarch64-linux-gnu-gcc GOARCH=arm64 PKG_CONFIG_PATH=$sysroot
 packaging/oldlibc.sh "$1" "$out/libc"
 make --no-print-directory build CC=$CC PROGRAMS_OUT="$out" RDMA=rdma DPDK=dpdk LINK="-extldflags \"-L$out/libc\"" \
-	CLIBS_OUT="$out" CLIBS_LINK="-s -L$out/libc"
+	CFLAGS='-O2 -g' CPPFLAGS= CLIBS_OUT="$out" CLIBS_LINK="-s -L$out/libc"
 cp "$out"/{rfs,rfs-bench} "$2/usr/bin/"
 cp "$out"/{rfsd,rfs-s3} "$2/usr/sbin/"
 cp "$out"/librfs{.so.1,-preload.so} "$2/usr/lib/"

@@ -11,7 +11,9 @@ if [ "${1:-}" = --optional ]; then
 	shift
 fi
 for_what=${1:-test}
-# command (or py.MODULE, or pc.LIBRARY of pkg-config):Debian package:Fedora/RHEL package
+keep=
+[ "$for_what" != cross ] || keep=--no-remove # apt would remove gcc-multilib for the cross compiler
+# command (or /FILE, py.MODULE, or pc.LIBRARY of pkg-config):Debian package:Fedora/RHEL package
 need=("fusermount3:fuse3:fuse3")
 lint=("gcc:gcc libc6-dev:gcc glibc-devel" "py.numpy:python3-numpy:python3-numpy" "py.mypy:python3-mypy:python3-mypy")
 case $for_what in
@@ -29,7 +31,7 @@ packages)
 	need=("gcc:gcc libc6-dev:gcc glibc-devel" "objdump:binutils:binutils" "pkg-config:pkg-config:pkgconf-pkg-config"
 		"pc.libibverbs:libibverbs-dev libc6-dev:rdma-core-devel" "pc.libdpdk:libdpdk-dev:dpdk-devel")
 	;;
-cross) need=("aarch64-linux-gnu-gcc:gcc-aarch64-linux-gnu libc6-dev-arm64-cross:gcc-aarch64-linux-gnu") ;;
+cross) need=("aarch64-linux-gnu-gcc:gcc-aarch64-linux-gnu:gcc-aarch64-linux-gnu" "/usr/aarch64-linux-gnu/include/stdio.h:libc6-dev-arm64-cross:") ;;
 test)
 	# scripts/cluster.sh needs ip and nsenter. Tests run the other programs on a mount.
 	need+=("git:git:git" "tar:tar:tar" "rsync:rsync:rsync"
@@ -64,6 +66,7 @@ debs=() rpms=()
 for n in "${need[@]}"; do
 	IFS=: read -r cmd deb rpm <<<"$n"
 	case $cmd in
+	/*) [ -e "$cmd" ] && continue ;;
 	pc.*) pkg-config --exists "${cmd#pc.}" 2>/dev/null && continue ;;
 	py.*) /usr/bin/python3 -c "import importlib.util as u; exit(not u.find_spec('${cmd#py.}'))" 2>/dev/null && continue ;;
 	*) PATH=$PATH:/sbin:/usr/sbin command -v "$cmd" >/dev/null && continue ;;
@@ -91,7 +94,7 @@ if [ ${#debs[@]} -gt 0 ]; then
 		echo "deps: installing ${debs[*]}"
 		export DEBIAN_FRONTEND=noninteractive
 		$sudo apt-get -qq update </dev/null
-		$sudo apt-get -qq -y --no-install-recommends install "${debs[@]}" </dev/null >/dev/null
+		$sudo apt-get -qq -y $keep --no-install-recommends install "${debs[@]}" </dev/null >/dev/null
 		for pair in prometheus:prometheus openssh-server:ssh; do # these packages start a server that nobody has asked for: the tests start their own
 			if [[ " ${debs[*]} " == *" ${pair%:*} "* ]]; then $sudo systemctl disable --now "${pair#*:}" >/dev/null 2>&1 || true; fi
 		done
