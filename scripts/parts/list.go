@@ -2,6 +2,8 @@ package main
 
 import (
 	"fmt"
+	"os"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -39,9 +41,9 @@ func all() []part {
 			{name: "gate-rest", command: "make test INVARIANTS=1 PKG='serial s3 counts'"},
 			{name: "gate-sim", command: sim + "SEEDS=16 SIMFLAGS='-run TestSeeds -short'"},
 			{name: "gate-roce", command: "make test-rdma RIG=roce RDMA_PKG='./cgo/ibverbs ./verbs ./rdma'"},
-			// With the tag, it shares the compiled packages with gate-slow.
-			{name: "gate-kernel", command: "GOFLAGS=-tags=invariants make test-kernels GUESTS=6.1 " + mappings},
 		},
+		// With the tag, it shares the compiled packages with gate-slow.
+		onDebian12(part{name: "gate-kernel", command: "GOFLAGS=-tags=invariants make test-kernels GUESTS=6.1 " + mappings}),
 		[]part{
 			{name: "release-1", command: "make test RACE=1 RELEASES=1 " + upgrades},
 			{name: "release-2", command: "make test RACE=1 RELEASES=2 " + upgrades},
@@ -75,8 +77,8 @@ func all() []part {
 			{name: "fresh-user-quick", command: "make test-fresh WHO=user " + allButSlow},
 			{name: "fresh-user-slow", command: "make test-fresh WHO=user PKG=slow"},
 			{name: "packages-install", command: "make test-packages ONLY=install"},
-			{name: "packages-arm64", command: "make test-packages ONLY=arm64"},
 		},
+		onDebian12(part{name: "packages-arm64", command: "make test-packages ONLY=arm64"}),
 		numbered(2, lastRelease, part{name: "packages", command: "make test-packages ONLY={n}"}),
 		[]part{
 			{name: "planted-bugs", command: sim + "SIMFLAGS='-run TestSeeds/planted'"},
@@ -91,6 +93,14 @@ func all() []part {
 		numbered(1, 5, part{name: "seeds", command: "make test-seeds RDMA= SHARE={n}/5 SEED={seed}", rounds: 1}),
 		numbered(1, 2, part{name: "fuzz", command: "make fuzz FUZZ=10s SHARE={n}/2", rounds: 1}),
 	)
+}
+
+// onDebian12 leaves a part out on other systems, whose repositories lack the kernels of the guests.
+func onDebian12(p part) []part {
+	if version, err := os.ReadFile("/etc/debian_version"); err != nil || !strings.HasPrefix(string(version), "12.") || runtime.GOARCH != "amd64" {
+		return nil
+	}
+	return []part{p}
 }
 
 // numbered returns a copy of p for each number from first to last, which replaces {n} in its command.
