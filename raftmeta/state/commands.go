@@ -25,7 +25,8 @@ import (
 func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Response {
 	t.cmd, t.index, t.now, t.session = cmd, index, cmd.GetTime(), rfs.SessionID(cmd.GetSession())
 	defer s.dropEnded(t)
-	if s.cluster.has(placement.Version4) {
+	// A further group always needs the lineage for its tops, and a restore of the first group can lower its version.
+	if s.cluster.has(placement.Version4) || s.cluster.groups.self != nil {
 		t.lineage, t.served = &s.lineage, cmp.Or(cmd.GetServed(), t.now)
 	}
 	if len(s.catalog.sets) > 0 {

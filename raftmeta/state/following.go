@@ -63,9 +63,6 @@ func (s *Machine) follow(t *Tx, op *grouppb.Followed) *metapb.Response {
 	if err != nil {
 		return metapb.Refuse(wire.StatusInvalid, "the first group's map: %v", err)
 	}
-	if m != nil && !m.Has(placement.Version8) { // the commands of a further group rely on all that came before it
-		return metapb.Refuse(wire.StatusInvalid, "the first group's map has a cluster version without groups")
-	}
 	if has, got := s.cluster.groups.self.GetBlocks(), op.GetBlocks(); len(got) > len(has) && s.cluster.has(placement.Version9) && !extendsBlocks(has, got) {
 		return metapb.Refuse(wire.StatusInvalid, "the blocks %v cannot replace this group's %v", got, has)
 	}
@@ -96,10 +93,17 @@ func (s *Machine) follow(t *Tx, op *grouppb.Followed) *metapb.Response {
 	return &metapb.Response{}
 }
 
-// extendsBlocks reports whether a new list keeps the group's blocks, and adds only such as can be lent. Any other list
-// would move inodes and accounts between groups.
+// extendsBlocks reports whether a new list ascends, keeps the group's blocks, and adds only such as can be lent. Other
+// lists would move inodes and accounts between groups.
 func extendsBlocks(has, got []uint32) bool {
-	return slices.Min(got) >= route.FirstLent && !slices.ContainsFunc(has, func(b uint32) bool { return !slices.Contains(got, b) })
+	least := uint32(route.FirstLent)
+	for _, b := range got {
+		if b < least || b > route.LastLent {
+			return false
+		}
+		least = b + 1
+	}
+	return !slices.ContainsFunc(has, func(b uint32) bool { return !slices.Contains(got, b) })
 }
 
 // followReturns is like again, if the first group has seen the target register again.

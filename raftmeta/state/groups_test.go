@@ -12,6 +12,7 @@ import (
 	"rfs/internal/base/testseed"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/codec"
 	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/internal/route"
 	"rfs/raftmeta/metapb"
@@ -202,14 +203,28 @@ func TestAGroupOnlyGainsLentBlocks(t *testing.T) {
 	}
 	further.want(follow(0, own), wire.StatusInvalid)
 	further.want(follow(own+1, own+2), wire.StatusInvalid)
+	further.want(follow(own, own), wire.StatusInvalid)
+	further.want(follow(own, route.LastLent+1), wire.StatusInvalid)
 	further.want(follow(own, own+2), wire.StatusOK)
 	further.checkUsage()
 }
 
-func TestAGroupRefusesAMapFromBeforeGroups(t *testing.T) {
-	_, further, _, _ := twoGroups(t)
-	old := &grouppb.Followed{Map: newMachineAt(t, placement.Version3).s.cluster.mapBytes}
-	further.want(further.do(0, (&grouppb.Command{Op: &grouppb.Command_Followed{Followed: old}}).Wrap()), wire.StatusInvalid)
+func TestAGroupSurvivesAMapFromBeforeGroups(t *testing.T) {
+	for version := placement.Version1; version < placement.Version8; version++ {
+		_, further, top, _ := twoGroups(t)
+		old := *further.s.Map()
+		old.Version, old.Epoch = version, old.Epoch+1
+		for _, cmd := range []*grouppb.Command{
+			{Op: &grouppb.Command_Followed{Followed: &grouppb.Followed{Map: codec.EncodeMap(&old)}}},
+			{Op: &grouppb.Command_Deliver{Deliver: &grouppb.Delivery{Intent: &grouppb.Intent{Id: 99, Kind: &grouppb.Intent_Rmdir{Rmdir: top}}}}},
+		} {
+			further.want(further.do(0, cmd.Wrap()), wire.StatusOK)
+		}
+		if a, err := further.s.Attr(rfs.InodeID(top)); a != nil || err != nil || further.s.Version() != version {
+			t.Errorf("a map of version %d leaves version %d and the top %v: %v", version, further.s.Version(), a, err)
+		}
+		further.check()
+	}
 }
 
 func TestAStubCountsForNothing(t *testing.T) {
