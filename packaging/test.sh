@@ -20,7 +20,10 @@ try_arm64() (
 
 if [ "${1:-}" != inside ]; then
 	read -ra releases < <(scripts/released.sh list)
-	[ $# != 0 ] || set -- install arm64 "${releases[@]:1}"
+	if [ $# = 0 ]; then
+		set -- install "${releases[@]:1}"
+		if scripts/rig/has-guests.sh; then set -- "$@" arm64; else echo 'packages: the step arm64 is left out. It takes Debian 12 for amd64'; fi
+	fi
 	for step; do [[ $step =~ ^(install|arm64)$ ]] || scripts/released.sh commit "$step" >/dev/null; done
 	for step; do
 		if [ "$step" = arm64 ]; then try_arm64; else scripts/fresh.sh --caches packaging/test.sh inside "$step"; fi

@@ -12,7 +12,6 @@ if [ "${1:-}" = --optional ]; then
 fi
 for_what=${1:-test}
 keep=
-[ "$for_what" != cross ] || keep=--no-remove # apt would remove gcc-multilib for the cross compiler
 # command (or /FILE, py.MODULE, or pc.LIBRARY of pkg-config):Debian package:Fedora/RHEL package
 need=("fusermount3:fuse3:fuse3")
 lint=("gcc:gcc libc6-dev:gcc glibc-devel" "py.numpy:python3-numpy:python3-numpy" "py.mypy:python3-mypy:python3-mypy")
@@ -31,7 +30,10 @@ packages)
 	need=("gcc:gcc libc6-dev:gcc glibc-devel" "objdump:binutils:binutils" "pkg-config:pkg-config:pkgconf-pkg-config"
 		"pc.libibverbs:libibverbs-dev libc6-dev:rdma-core-devel" "pc.libdpdk:libdpdk-dev:dpdk-devel")
 	;;
-cross) need=("aarch64-linux-gnu-gcc:gcc-aarch64-linux-gnu:gcc-aarch64-linux-gnu" "/usr/aarch64-linux-gnu/include/stdio.h:libc6-dev-arm64-cross:") ;;
+cross)
+	keep=--no-remove # apt would remove gcc-multilib for the cross compiler
+	need=("aarch64-linux-gnu-gcc:gcc-aarch64-linux-gnu:gcc-aarch64-linux-gnu" "/usr/aarch64-linux-gnu/include/stdio.h:libc6-dev-arm64-cross:")
+	;;
 test)
 	# scripts/cluster.sh needs ip and nsenter. Tests run the other programs on a mount.
 	need+=("git:git:git" "tar:tar:tar" "rsync:rsync:rsync"

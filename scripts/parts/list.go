@@ -1,9 +1,9 @@
 package main
 
 import (
+	"errors"
 	"fmt"
-	"os"
-	"runtime"
+	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -43,7 +43,7 @@ func all() []part {
 			{name: "gate-roce", command: "make test-rdma RIG=roce RDMA_PKG='./cgo/ibverbs ./verbs ./rdma'"},
 		},
 		// With the tag, it shares the compiled packages with gate-slow.
-		onDebian12(part{name: "gate-kernel", command: "GOFLAGS=-tags=invariants make test-kernels GUESTS=6.1 " + mappings}),
+		withGuests(part{name: "gate-kernel", command: "GOFLAGS=-tags=invariants make test-kernels GUESTS=6.1 " + mappings}),
 		[]part{
 			{name: "release-1", command: "make test RACE=1 RELEASES=1 " + upgrades},
 			{name: "release-2", command: "make test RACE=1 RELEASES=2 " + upgrades},
@@ -78,7 +78,7 @@ func all() []part {
 			{name: "fresh-user-slow", command: "make test-fresh WHO=user PKG=slow"},
 			{name: "packages-install", command: "make test-packages ONLY=install"},
 		},
-		onDebian12(part{name: "packages-arm64", command: "make test-packages ONLY=arm64"}),
+		withGuests(part{name: "packages-arm64", command: "make test-packages ONLY=arm64"}),
 		numbered(2, lastRelease, part{name: "packages", command: "make test-packages ONLY={n}"}),
 		[]part{
 			{name: "planted-bugs", command: sim + "SIMFLAGS='-run TestSeeds/planted'"},
@@ -95,9 +95,10 @@ func all() []part {
 	)
 }
 
-// onDebian12 leaves a part out on other systems, whose repositories lack the kernels of the guests.
-func onDebian12(p part) []part {
-	if version, err := os.ReadFile("/etc/debian_version"); err != nil || !strings.HasPrefix(string(version), "12.") || runtime.GOARCH != "amd64" {
+// withGuests leaves a part out where the rig says that it has no guests.
+func withGuests(p part) []part {
+	var no *exec.ExitError
+	if errors.As(exec.Command("scripts/rig/has-guests.sh").Run(), &no) {
 		return nil
 	}
 	return []part{p}
