@@ -93,7 +93,12 @@ func (fs *FS) recall(r attr.Recall) {
 	if dropPages != nil && buffered {
 		(*dropPages)(r.Inode)
 	}
+	// Programs may have stored again meanwhile. Without the lease, these pages would wait for the service, which is
+	// waiting for this recall. From here on they get no new pages.
 	dropped := ino.pages.beginDrop()
+	if dropPages != nil && buffered {
+		(*dropPages)(r.Inode)
+	}
 	ino.mu.Lock()
 	if ino.extents.Bytes > 0 { // writes that start under the lease need not lock their stripes
 		ino.buffers.LaunchAll()

@@ -11,8 +11,13 @@ import (
 )
 
 // The recall's drop waits for the pages of a read until that steps aside, and the service holds the read up until
-// then.
+// then. A read during the last drop under the lease has to wait as well: the service would hold up its page's write.
 func TestAReadOfPagesStepsAsideForARecall(t *testing.T) {
+	readDuringDrop(t, false)
+	readDuringDrop(t, true)
+}
+
+func readDuringDrop(t *testing.T, shared bool) {
 	synctest.Test(t, func(t *testing.T) {
 		d, ctx := newCluster(t), t.Context()
 		a, b := newClient(t, d), newClient(t, d)
@@ -25,8 +30,9 @@ func TestAReadOfPagesStepsAsideForARecall(t *testing.T) {
 			t.Fatal(err)
 		}
 		p, aside, read := make([]byte, 1), make(chan struct{}), make(chan error, 1)
+		drops := 0
 		a.OnRecall(func(rfs.InodeID) {
-			if !f.Shared() {
+			if drops++; drops == 1 || f.Shared() != shared { // programs keep running during the first
 				return
 			}
 			a.OnRecall(func(rfs.InodeID) {})
@@ -37,7 +43,11 @@ func TestAReadOfPagesStepsAsideForARecall(t *testing.T) {
 				}
 				read <- err
 			}()
-			<-aside
+			select {
+			case <-aside:
+			case <-read:
+				read <- errors.New("it has not waited for the drop")
+			}
 		})
 		w, err := b.Open(ctx, f.Inode(), client.OpenWrite)
 		if err != nil {

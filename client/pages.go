@@ -62,6 +62,9 @@ func (f *File) readForKernel(ctx context.Context, p []byte, off int64, aside fun
 		return 0, nil, err
 	}
 	f.ino.repair.notePaged()
+	if !f.Shared() { // a recall must find no new dirty pages when it has lowered the lease
+		f.ino.pages.awaitDrop(aside)
+	}
 	if !f.Shared() {
 		n, err = f.readInTurns(ctx, p, off)
 		if !f.Shared() { // otherwise a recall may have come before the kernel had the bytes
@@ -69,9 +72,7 @@ func (f *File) readForKernel(ctx context.Context, p []byte, off int64, aside fun
 			return n, nil, err
 		}
 	}
-	if dropped := f.ino.pages.lastDrop(); dropped != nil && aside != nil {
-		aside(dropped)
-	}
+	f.ino.pages.awaitDrop(aside)
 	pages = &Pages{ino: f.ino}
 	if lease {
 		pages.lease, err = f.ino.leasePages(ctx, grant.Span{From: off, To: off + int64(len(p))})
@@ -213,12 +214,15 @@ func (k *kernelPages) beginDrop() chan<- struct{} {
 	return dropped
 }
 
-// lastDrop returns the channel of the latest recall, or nil if there was none.
-func (k *kernelPages) lastDrop() <-chan struct{} {
-	if dropped := k.dropped.Load(); dropped != nil {
-		return *dropped
+// awaitDrop calls aside, unless that is nil, if the latest recall is still dropping pages.
+func (k *kernelPages) awaitDrop(aside func(<-chan struct{})) {
+	if dropped := k.dropped.Load(); dropped != nil && aside != nil {
+		select {
+		case <-*dropped:
+		default:
+			aside(*dropped)
+		}
 	}
-	return nil
 }
 
 // Awaited reports whether a writer had to wait for the file's pages since the last call. If so, the caller should drop
