@@ -26,6 +26,9 @@ const (
 func (fs *fileSystem) tellAttr(out *fuse.Attr, a *attr.Attr) {
 	fs.pins.Clears(a.Inode, a.Size, math.MaxInt64)
 	fillAttr(out, a)
+	if out.Blocks == 0 && a.Size > 0 && fs.kept.mayBeDirty(a.Inode) { // tar takes a file without blocks for one hole
+		out.Blocks = 1
+	}
 }
 
 // fillAttr converts a to the kernel's format.
@@ -180,6 +183,9 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *f
 	}
 	if set.Size != nil {
 		defer fs.sizes.beginTruncate(node(in.NodeId), *set.Size)()
+		if f := fs.kept.find(node(in.NodeId)); f != nil { // a dirty page's drop keeps it locked until after the answer
+			defer fs.dropLastPages(c, f, *set.Size, lockedDrop)
+		}
 	}
 	a, err := fs.c.Setattr(c, node(in.NodeId), set)
 	if err != nil {

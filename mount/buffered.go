@@ -139,12 +139,11 @@ func (fs *fileSystem) buffering(ino rfs.InodeID) *keptFile {
 	return nil
 }
 
-// beforeDirect has the kernel write the stores that a read or write of a direct handle would miss. It does that by
-// itself only if it can map such handles. A later write-back would undo the write.
-func (fs *fileSystem) beforeDirect(f *file, off int64, n int) {
-	if fs.pages.buffered.on && f.direct && n > 0 && f.kept.mayBeDirty() {
-		fs.relieve()
-		fs.pages.dropAll(f.Inode(), off, int64(n))
+// beforeDirectRead has the kernel write the stores that a read of a direct handle would miss. It does that by itself
+// only if it can map such handles.
+func (fs *fileSystem) beforeDirectRead(f *file, off int64, n int) {
+	if fs.pages.buffered.on && f.direct {
+		fs.writeStores(f, off, int64(n))
 	}
 }
 

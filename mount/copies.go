@@ -2,6 +2,8 @@ package mount
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 	"unsafe"
@@ -39,7 +41,7 @@ type copies struct {
 }
 
 type copiedWrite struct {
-	ino      rfs.InodeID
+	pageSpan
 	answered chan struct{}
 }
 
@@ -70,7 +72,7 @@ func (c *copies) begin(in fuse.ReadIn) {
 	if isMappedWrite(&in) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.writes[in.Unique] = copiedWrite{node(in.NodeId), make(chan struct{})}
+		c.writes[in.Unique] = copiedWrite{pageSpan{node(in.NodeId), int64(in.Offset), int64(in.Size)}, make(chan struct{})}
 	}
 }
 
@@ -121,6 +123,21 @@ func (c *copies) settle(ino rfs.InodeID, lull time.Duration) {
 			_, last, _ = c.underWay(ino)
 			pause.For(context.Background(), time.Until(last.Add(lull)))
 			round++
+		}
+	}
+}
+
+// await waits for the WRITEs of s that the kernel has sent so far. It does nothing if c is nil.
+func (c *copies) await(s pageSpan) {
+	if c == nil || !c.drain(s.ino) {
+		return
+	}
+	c.mu.Lock()
+	writes := slices.Collect(maps.Values(c.writes))
+	c.mu.Unlock()
+	for _, w := range writes {
+		if w.meets(s) {
+			<-w.answered
 		}
 	}
 }

@@ -70,6 +70,7 @@
 // Open files:
 //
 //	file.go lent.go                  open, read, write, sync, close; zero-copy replies
+//	holes.go                         SEEK_DATA and SEEK_HOLE
 //	lock.go closing.go               flock(2) and fcntl(2) locks
 //	rollback.go                      the kernel's truncation after a failed write
 //	privileges.go                    set-ID bits and capabilities
@@ -83,7 +84,8 @@
 //	pages.go upgrades.go copies.go   dropping and writing back the pages of shared files
 //	pageleases.go                    how long these pages stay
 //	buffered.go                      writes through the page cache: with cache=page, and before Linux 6.6
-//	sizes.go tails.go                the kernel's file size when a file grows
+//	bypass.go                        changes that go past it, beside stores into a mapping
+//	sizes.go tails.go lastpages.go   the kernel's file size when a file grows
 //	kernelsize.go shrinks.go         the kernel's file size when a file shrinks
 //	lockedsize.go                    both, beside writes through the page cache
 //	pins.go retrieve.go              mapped pages that are the buffer of a direct read (internal/pinned)

@@ -194,7 +194,7 @@ func (fs *fileSystem) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte, 
 	} else {
 		setOnce(&f.advice.readsDirectly)
 		f.kept.habit.noteDirect(off, len(buf))
-		fs.beforeDirect(f, off, len(buf))
+		fs.beforeDirectRead(f, off, len(buf))
 		err = fs.pins.BeforeRead(c, f.Inode(), off, off+int64(len(buf)))
 	}
 	if errors.Is(err, pinned.ErrReadAhead) {
@@ -251,8 +251,13 @@ func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {
 	if err := c.fs.beforeWrite(c, f, !mapped && c.killsIDs(in.WriteFlags&fuse.WRITE_KILL_SUIDGID)); err != nil {
 		return 0, err
 	}
+	if f.isBuffered(in) { // the kernel may have the write's own page locked
+		defer c.fs.dropLastPages(c, f.kept, int64(in.Offset)&^int64(unix.Getpagesize()-1), recallWait)
+	} else if !mapped {
+		defer c.fs.dropLastPages(c, f.kept, int64(in.Offset), recallWait)
+		defer f.kept.bypasses.end(c.fs.beginBypass(f, int64(in.Offset), int64(len(data))))
+	}
 	if !mapped {
-		c.fs.beforeDirect(f, int64(in.Offset), len(data))
 		if err := c.fs.pins.BeforeChange(c, f.Inode(), int64(in.Offset), int64(in.Offset)+int64(len(data))); err != nil {
 			return 0, err
 		}
@@ -281,22 +286,6 @@ func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {
 	return n, err
 }
 
-func (fs *fileSystem) Lseek(cancel <-chan struct{}, in *fuse.LseekIn, out *fuse.LseekOut) fuse.Status {
-	return fs.withFile("lseek", cancel, &in.InHeader, in.Fh, func(c *call, f *file) error {
-		seek := f.SeekData
-		if in.Whence == unix.SEEK_HOLE {
-			seek = f.SeekHole
-		} else if in.Whence != unix.SEEK_DATA { // the kernel handles all other kinds itself
-			return rfs.ErrInvalid
-		}
-		off, err := seek(c, int64(in.Offset))
-		if out.Offset = uint64(off); errors.Is(err, io.EOF) {
-			return syscall.ENXIO
-		}
-		return err
-	})
-}
-
 func (fs *fileSystem) Fallocate(cancel <-chan struct{}, in *fuse.FallocateIn) fuse.Status {
 	defer fs.recent.noteChange(in.NodeId)
 	return fs.withFile("fallocate", cancel, &in.InHeader, in.Fh, func(c *call, f *file) error {
@@ -308,11 +297,15 @@ func (fs *fileSystem) Fallocate(cancel <-chan struct{}, in *fuse.FallocateIn) fu
 		}
 		off, n := int64(in.Offset), int64(in.Length)
 		if in.Mode&(unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_ZERO_RANGE) != 0 {
+			defer f.kept.bypasses.end(fs.beginBypass(f, off, n))
 			if err := fs.pins.BeforeChange(c, f.Inode(), off, off+n); err != nil {
 				return err
 			}
 			fs.pins.Clears(f.Inode(), off, off+n)
 			defer fs.dropSaved(f.Inode(), off, n)
+		}
+		if in.Mode&unix.FALLOC_FL_KEEP_SIZE == 0 {
+			defer fs.dropLastPages(c, f.kept, off+n, recallWait)
 		}
 		switch in.Mode {
 		case 0:
@@ -347,6 +340,11 @@ func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *fuse.CopyFileRan
 			return err
 		}
 		from, to, most := int64(in.OffIn), int64(in.OffOut), int64(min(in.Len, cloneChunk))
+		if err := dst.admitCopy(to, most); err != nil {
+			return err
+		}
+		defer fs.dropLastPages(c, dst.kept, to, recallWait)
+		defer dst.kept.bypasses.end(fs.beginBypass(dst, to, most))
 		if err := cmp.Or(fs.pins.BeforeRead(c, src.Inode(), from, from+most), fs.pins.BeforeChange(c, dst.Inode(), to, to+most)); err != nil {
 			return err
 		}

@@ -43,6 +43,8 @@ type keptFile struct {
 	noCaps    atomic.Uint64 // the last file.noCaps that was set since the file has such handles
 	habit     readHabit
 	leases    leaseEnd
+	bypasses  bypasses
+	last      lastPages
 
 	// opened counts the opens with O_RDWR. upgraded is its value when those handles were last upgraded to writers
 	// (upgrades.go).

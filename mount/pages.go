@@ -2,6 +2,8 @@ package mount
 
 import (
 	"context"
+	"errors"
+	"io"
 	"math"
 	"sync"
 	"sync/atomic"
@@ -11,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/client"
 	"rfs/internal/base/pause"
 )
 
@@ -84,23 +85,32 @@ func (l *pageLife) next(awaited bool) time.Duration {
 	return l.last
 }
 
-// fillPages reads buf for the page cache, and schedules the drop of these pages if other clients may change them. For
-// the result longer, see fetchPages.
+// fillPages reads buf for the page cache, and schedules the drop of these pages if other clients or a bypass may
+// change them. For the result longer, see fetchPages.
 func (fs *fileSystem) fillPages(ctx context.Context, f *file, writable bool, buf []byte, off int64) (n int, longer bool, err error) {
 	ps := &fs.pages
 	ps.add(ps.reads, f.Inode(), 1)
 	size, ended := f.Size(), fs.mayLease(ctx, f)
 	last := ps.tails.begin(f, off+int64(len(buf)))
-	n, given, longer, err := fs.fetchPages(ctx, f, buf, off, ended != nil)
-	if given == nil {
+	span := pageSpan{f.Inode(), off, int64(len(buf))}
+	bypassed := f.kept.mappable.Load() > 0 && f.kept.bypasses.meet(span)
+	n, shared, longer, err := fs.fetchPages(ctx, f, buf, off, ended != nil)
+	var given promise = unwatched{}
+	if shared != nil {
+		given = shared
+	} else if !bypassed || err != nil && !errors.Is(err, io.EOF) {
 		ps.tails.end(last)
 		ps.keep(f.Inode(), off, len(buf))
 		return n, longer, err
 	}
 	fs.sizes.noteDrop(f.Inode())
-	g := &givenPages{pageSpan: pageSpan{f.Inode(), off, int64(len(buf))}, f: f, given: given, last: last, ended: ended}
+	g := &givenPages{pageSpan: span, f: f, given: given, last: last, ended: ended}
+	lowest := fs.sizes.lowest(g.ino)
+	if shared != nil {
+		f.kept.last.add(g, lowest)
+	}
 	if !longer {
-		g.whole = min(int64(n), max(min(size, f.Size(), fs.sizes.lowest(g.ino))-off, 0)) &^ int64(unix.Getpagesize()-1)
+		g.whole = min(int64(n), max(min(size, f.Size(), lowest)-off, 0)) &^ int64(unix.Getpagesize()-1)
 	}
 	ps.give(g, writable, buf[:n])
 	return n, longer, err
@@ -131,11 +141,17 @@ func (ps *pages) keep(ino rfs.InodeID, off int64, n int) {
 	}
 }
 
-// givenPages are the pages that the kernel gets by one READ of a shared file.
+// A promise is what other clients know of pages in this kernel, as in client.Pages.
+type promise interface {
+	Recalled() <-chan struct{}
+	Dropped()
+}
+
+// givenPages are the pages that the kernel gets by one READ of a shared file, or beside a bypass.
 type givenPages struct {
 	pageSpan
 	f     *file
-	given *client.Pages
+	given promise
 	was   []byte // their contents, which pages.was refers to
 	last  tail
 	whole int64           // bytes in the pages that lie entirely within the file
@@ -172,6 +188,7 @@ func (ps *pages) takeBack(g *givenPages) {
 	if g.given.Dropped(); skipped { // if a page only seemed to be locked, its WRITE needs the saved contents
 		ps.dropAll(g.ino, g.off, g.n)
 	}
+	g.f.kept.last.remove(g)
 	if ps.copies != nil && g.f.kept.mayBeDirty() {
 		time.Sleep(forgetLull)
 		ps.copies.settle(g.ino, forgetLull)

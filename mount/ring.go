@@ -112,6 +112,7 @@ func (f *file) refusal(op *hub.Op, access uint32) int64 {
 
 func (rs *rings) Write(ctx context.Context, by hub.Program, op *hub.Op) {
 	f := op.File.(*file) //nolint:forcetypeassert // ioctl binds nothing else
+	defer f.kept.bypasses.end(f.kept.bypasses.begin(pageSpan{f.Inode(), op.Offset, int64(len(op.Bytes))}))
 	if result := f.refusal(op, unix.O_WRONLY); result != 0 || len(op.Bytes) == 0 {
 		op.Done(result)
 		return

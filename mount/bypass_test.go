@@ -1,0 +1,120 @@
+package mount_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+// withAllWrites runs a test on two mounts with the default options, and then by withBufferedWrites.
+func withAllWrites(t *testing.T, test func(t *testing.T, a, b string)) {
+	t.Run("default", func(t *testing.T) {
+		a, b := two(t)
+		test(t, a, b)
+	})
+	withBufferedWrites(t, test)
+}
+
+// copyByte copies one byte within a file.
+func copyByte(fd int, from, to int64) error {
+	_, err := unix.CopyFileRange(fd, &from, fd, &to, 1, 0)
+	return err
+}
+
+// One thread counts in the first byte of a page, while another turns the next bytes into zeros.
+func TestChangesBesideMappedStores(t *testing.T) {
+	const changes = 60
+	size := os.Getpagesize()
+	withAllWrites(t, func(t *testing.T, a, b string) {
+		for name, change := range map[string]func(fd, direct int, off int64) error{
+			"write":  func(fd, _ int, off int64) error { return write(fd, []byte{0}, off) },
+			"direct": func(_, fd int, off int64) error { return write(fd, []byte{0}, off) },
+			"copy":   func(fd, _ int, off int64) error { return copyByte(fd, int64(size), off) },
+			"punch": func(fd, _ int, off int64) error {
+				return unix.Fallocate(fd, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, off, 1)
+			},
+		} {
+			want := append(bytes.Repeat([]byte{1}, size), 0)
+			path := create(t, a+"/"+name, want...)
+			fd, direct := open(t, path, unix.O_RDWR), open(t, path, unix.O_WRONLY)
+			m := mapShared(t, fd, size)
+			m[0], want[0] = 0, 0
+			var counting sync.WaitGroup
+			var done atomic.Bool
+			counting.Go(func() {
+				for ; !done.Load(); runtime.Gosched() {
+					m[0]++
+					want[0]++
+				}
+			})
+			var err error
+			for off := int64(1); off <= changes && err == nil; off++ {
+				want[off], err = 0, change(fd, direct, off)
+			}
+			done.Store(true)
+			counting.Wait()
+			if err := errors.Join(err, unix.Msync(m, unix.MS_SYNC), same(b+"/"+name, want, name)); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
+
+// A node extends a file whose last page it has mapped, and has not asked for the size since the other node's append.
+func TestAMappedEndKeepsWhatOthersAppend(t *testing.T) {
+	const old, appended = 1000, 2000
+	far := 2 * int64(os.Getpagesize())
+	withAllWrites(t, func(t *testing.T, a, b string) {
+		for name, extend := range map[string]func(fd, direct int) error{
+			"write":     func(fd, _ int) error { return write(fd, []byte{0}, far) },
+			"direct":    func(_, fd int) error { return write(fd, []byte{0}, far) },
+			"copy":      func(fd, _ int) error { return copyByte(fd, 2, far) },
+			"truncate":  func(fd, _ int) error { return unix.Ftruncate(fd, far+1) },
+			"fallocate": func(fd, _ int) error { return unix.Fallocate(fd, 0, far, 1) },
+		} {
+			want := make([]byte, far+1)
+			other := syncedZeros(t, b+"/"+name, old)
+			fd, direct := open(t, a+"/"+name, unix.O_RDWR), open(t, a+"/"+name, unix.O_WRONLY)
+			m := mapShared(t, fd, old)
+			copy(want[old:], random(1, appended))
+			check(t, write(other, want[old:][:appended], old))
+			for range 20 { // each READ lets the page stay for 1 ms more
+				check(t, write(direct, []byte{0}, 2))
+				m[0]++
+			}
+			check(t, extend(fd, direct))
+			m[1], want[0], want[1] = 1, 20, 1
+			if err := errors.Join(unix.Msync(m, unix.MS_SYNC), same(b+"/"+name, want, name)); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
+
+func TestMappedStoresAreNoHoles(t *testing.T) {
+	const size = 64 << 20
+	a := sharedMount(t)
+	stored := func(at int) (fd int) {
+		path := create(t, fmt.Sprint(a, "/stored", at))
+		fd = open(t, path, unix.O_RDWR)
+		check(t, errors.Join(unix.Ftruncate(fd, size), os.Remove(path)))
+		mapShared(t, fd, size)[at] = 1
+		return fd
+	}
+	if off, err := unix.Seek(stored(size/2), 0, unix.SEEK_DATA); err != nil || off == 0 || off > size/2 {
+		t.Errorf("the data begins at %d: %v", off, err)
+	}
+	if off, err := unix.Seek(stored(0), 0, unix.SEEK_HOLE); err != nil || off == 0 || off == size {
+		t.Errorf("the hole begins at %d: %v", off, err)
+	}
+	if fstat(t, stored(1)).Blocks == 0 {
+		t.Error("the file has no blocks")
+	}
+}
