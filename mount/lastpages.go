@@ -16,17 +16,32 @@ import (
 // zeros. So the mount drops it before it answers the call. The kernel reads no page beyond its size, so only the last
 // page of a READ can be that one.
 
-// lastPages are the READs of a shared file whose last page may reach beyond the kernel's size.
+// lastPages are the pages of a file that may have bytes beyond the kernel's size. That size can still be too low when
+// the other clients have left the file.
 type lastPages struct {
 	mu    sync.Mutex
-	reads map[*givenPages]struct{} // guarded by mu
+	reads map[*givenPages]struct{} // the READs that end in one, until their pages are dropped; guarded by mu
+	top   pageSpan                 // the highest of those that stay until a recall, or none; guarded by mu
 }
 
-// add takes the result of sizes.lowest.
-func (l *lastPages) add(g *givenPages, lowest int64) {
-	if lowest >= g.off+g.n && lowest != math.MaxInt64 {
-		return
+// mayExceed reports whether end may lie beyond the kernel's size. It takes the result of sizes.lowest.
+func mayExceed(end, lowest int64) bool { return end > lowest || lowest == math.MaxInt64 }
+
+func (s pageSpan) lastPage() pageSpan {
+	size := int64(unix.Getpagesize())
+	return pageSpan{s.ino, (s.off + s.n - 1) &^ (size - 1), size}
+}
+
+// keep notes a READ whose pages stay, in a file of the given size.
+func (l *lastPages) keep(read pageSpan, size int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if s := read.lastPage(); s.off >= l.top.off || l.top.off >= size {
+		l.top = s
 	}
+}
+
+func (l *lastPages) add(g *givenPages) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.reads == nil {
@@ -45,10 +60,12 @@ func (l *lastPages) remove(g *givenPages) {
 func (l *lastPages) take(end int64) (pages []pageSpan) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	size := int64(unix.Getpagesize())
+	if l.top.n > 0 && l.top.off < end {
+		pages, l.top = append(pages, l.top), pageSpan{}
+	}
 	for g := range l.reads {
-		if off := (g.off + g.n - 1) &^ (size - 1); off < end {
-			pages = append(pages, pageSpan{g.ino, off, size})
+		if s := g.lastPage(); s.off < end {
+			pages = append(pages, s)
 			delete(l.reads, g)
 		}
 	}

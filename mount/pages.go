@@ -95,19 +95,23 @@ func (fs *fileSystem) fillPages(ctx context.Context, f *file, writable bool, buf
 	span := pageSpan{f.Inode(), off, int64(len(buf))}
 	bypassed := f.kept.mappable.Load() > 0 && f.kept.bypasses.meet(span)
 	n, shared, longer, err := fs.fetchPages(ctx, f, buf, off, ended != nil)
+	lowest := fs.sizes.lowest(span.ino)
+	exceeds := n > 0 && mayExceed(off+int64(n), lowest)
 	var given promise = unwatched{}
 	if shared != nil {
 		given = shared
 	} else if !bypassed || err != nil && !errors.Is(err, io.EOF) {
+		if exceeds {
+			f.kept.last.keep(span, f.Size())
+		}
 		ps.tails.end(last)
 		ps.keep(f.Inode(), off, len(buf))
 		return n, longer, err
 	}
 	fs.sizes.noteDrop(f.Inode())
 	g := &givenPages{pageSpan: span, f: f, given: given, last: last, ended: ended}
-	lowest := fs.sizes.lowest(g.ino)
-	if shared != nil {
-		f.kept.last.add(g, lowest)
+	if exceeds {
+		f.kept.last.add(g)
 	}
 	if !longer {
 		g.whole = min(int64(n), max(min(size, f.Size(), lowest)-off, 0)) &^ int64(unix.Getpagesize()-1)
