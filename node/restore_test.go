@@ -123,6 +123,35 @@ func TestRestoreAfterRepack(t *testing.T) {
 	})
 }
 
+// The deadline that a backup has for a space may have been extended since.
+func TestRestoreAfterTheDeadlineOfASpace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const week = 7 * 24 * time.Hour
+		b, ctx := newBuild(t, 1, 1), t.Context()
+		x, meta := newTenant(t, b.DevCluster), b.Admin().Meta
+		for name, ttl := range map[string]time.Duration{"short": time.Minute, "long": 2 * week, "endless": 0} {
+			_, err := meta.CreateJob(ctx, attr.JobSpec{Name: name, TTL: ttl, Force: true})
+			x.ok(err)
+		}
+		b.want["/jobs/short/result"] = b.want["/large"]
+		x.write("/jobs/short/result", b.want["/large"].bytes, 0)
+		x.ok(x.Close(ctx))
+		restore(t, b.DevCluster, func() {
+			_, err := meta.ExtendJob(ctx, "short", time.Hour, true)
+			x.ok(err)
+			time.Sleep(time.Minute)
+		})
+		b.check()
+		for name, want := range map[string]time.Duration{"short": week, "long": 2 * week, "endless": 0} {
+			jobs, err := meta.Jobs(ctx, name)
+			x.ok(err)
+			if at := jobs[0].Expires; (at == nil) != (want == 0) || at != nil && time.Until(*at).Round(time.Hour) != want {
+				t.Errorf("%s ends at %v, want in %v", name, at, want)
+			}
+		}
+	})
+}
+
 // Old packs take space only as long as a backup needs them.
 func TestKeptPacksAreFreed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -169,6 +169,9 @@ func showRecovered(w io.Writer, recs []replica.Recovery) {
 	for _, rec := range recs {
 		fmt.Fprintf(w, "replica %d is now the only replica of %s, with the state of %s.\n", rec.Replica, nameOf(rec), momentOf(rec))
 	}
+	if recs[0].Group == 0 {
+		fmt.Fprintln(w, `no space of a job expires in the next 7 days: check their deadlines with "rfs job ls"`)
+	}
 	switch group := recs[0].Group; {
 	case len(recs) > 1:
 		fmt.Fprintln(w, `next: start rfsd on this host; empty meta.dir on the other hosts, start rfsd there, and run "rfs meta add --group N HOST:PORT" for each group and host; then run "rfs fsck"`)
@@ -205,6 +208,7 @@ func confirm(in io.Reader, out io.Writer, recs []replica.Recovery, dir string) b
 		fmt.Fprintf(out, "%s, replica %d in %s\n  last command   %s\n  files          %d\n  replicas       %s\n",
 			nameOf(rec), rec.Replica, replica.StoreDir(dir, rec.Group), momentOf(rec), rec.Inodes, strings.Join(members, ", "))
 	}
+	fmt.Fprintf(out, "The cluster will trust this host's clock, which says %s.\n", time.Now().Format(time.RFC3339))
 	fmt.Fprint(out, `All changes after the last command are lost for good, with the contents of files that were created since.
 The other replicas can never be used again. Type "yes" to continue with this one alone: `)
 	answer, _ := bufio.NewReader(io.LimitReader(in, 1<<10)).ReadString('\n')

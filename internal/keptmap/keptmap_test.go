@@ -49,12 +49,12 @@ func TestASecondRecoveryUndoesNoMoves(t *testing.T) {
 	}
 }
 
-func TestTheMapKeepsTheVersionOfTheMetadata(t *testing.T) {
+func TestAnOlderVersionForgetsNoForfeit(t *testing.T) {
 	own, later := at(40, 'a'), at(57, 'b')
 	own.Map.Version, later.Map.Targets[0].Lost = placement.Version8, true
 	later.Map.Pools[0].Slots[0].Forfeited = true
 	next, err := decode(Choose([]Known{own, later}).encode(), rfs.UUID{})
-	if m := next.Map; err != nil || m.Version != placement.Version8 || m.Targets[0].Lost || m.Pools[0].Slots[0].Forfeited {
+	if m := next.Map; err != nil || m.Version != placement.Version9 || !m.Targets[0].Lost || !m.Pools[0].Slots[0].Forfeited {
 		t.Errorf("the map is %+v: %v", m, err)
 	}
 }

@@ -98,11 +98,10 @@ func Choose(all []Known) Known {
 		}
 	}
 	gap := Gap{ID: rfs.NewUUID(), After: from.Epoch, Members: append([]string{digest(from)}, corrected...)}
-	return Known{continued(from, newest.Map, all[0].Map.Version), append(slices.Clip(gaps), gap)}
+	return Known{continued(from, newest.Map, max(from.Version, all[0].Map.Version)), append(slices.Clip(gaps), gap)}
 }
 
-// continued returns a copy of from with the epochs and the addresses of newest. It gets the version of the metadata,
-// since only an upgrade converts the rest of the state. Its encoding drops the fields of later versions.
+// continued returns a copy of from with the epochs and the addresses of newest, and the version v.
 func continued(from, newest *placement.Map, v placement.Version) *placement.Map {
 	m := &placement.Map{
 		ClusterID: from.ClusterID, Version: v, Epoch: newest.Epoch, RebuildWithin: from.RebuildWithin,
@@ -112,9 +111,6 @@ func continued(from, newest *placement.Map, v placement.Version) *placement.Map 
 		if newest.Node(n.ID) == nil {
 			m.Nodes = append(m.Nodes, n)
 		}
-	}
-	for i := range m.Targets {
-		m.Targets[i].Lost = m.Targets[i].Lost && m.Has(placement.Version9)
 	}
 	for i := range m.Pools {
 		p, later := &m.Pools[i], newest.Pool(m.Pools[i].ID)

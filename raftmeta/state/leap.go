@@ -1,11 +1,17 @@
 package state
 
 import (
+	"maps"
+	"slices"
+	"time"
+
 	"rfs"
+	"rfs/internal/base/hlc"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/internal/route"
+	"rfs/raftmeta/metapb"
 )
 
 // After the loss of most replicas, a cluster may continue from a state that lacks the newest commands. Nobody knows
@@ -17,6 +23,8 @@ const (
 	sessionLeap = 1 << 16
 	// MemberLeap is how many replicas may have been added since. If such a replica comes back, its ID is refused.
 	MemberLeap = 100
+	// spaceReprieve is the time after a recovery in which no space of a job expires.
+	spaceReprieve = 7 * 24 * time.Hour
 )
 
 // Leap skips all numbers and epochs that the cluster may have handed out after the log entry index. lost is how many
@@ -36,14 +44,33 @@ func (s *Machine) Leap(t *Tx, index, lost, clock uint64) {
 	c.NextSession += sessionLeap
 	c.NextMember += MemberLeap
 	s.cluster.seeClock(clock)
+	s.extendSpaces(t, hlc.Time(clock))
 	if s.cluster.groups.self == nil { // a further group has the first one do this
 		s.recoverMap(t)
 	}
 }
 
-// AdoptMap replaces the map of a stopped replica by a newer one of the same version. Leap must follow.
-func (s *Machine) AdoptMap(t *Tx, choose func(own *placement.Map) *placement.Map) {
-	m := choose(s.cluster.cmap)
+// extendSpaces postpones the deadlines of spaces. The lost commands may have extended one, or moved its results out.
+func (s *Machine) extendSpaces(t *Tx, now time.Time) {
+	until := now.Add(spaceReprieve).UnixNano()
+	for _, name := range slices.Sorted(maps.Keys(s.jobs.byName)) {
+		if x := s.jobs.find(name); x.GetUntil() > 0 && x.GetUntil() < until {
+			op := &metapb.ExtendJob{Name: name, Until: until, Force: x.GetForce()}
+			s.Apply(t, t.index, &metapb.Command{Time: now.UnixNano(), Op: &metapb.Command_ExtendJob{ExtendJob: op}})
+		}
+	}
+}
+
+// AdoptMap replaces the map of a stopped replica by a newer one. If the cluster was upgraded meanwhile, it repeats
+// that, since an older version cannot hold all of the map, such as its forfeits. Leap must follow.
+func (s *Machine) AdoptMap(t *Tx, index uint64, choose func(own *placement.Map) *placement.Map) {
+	own, c := s.cluster.cmap, &s.cluster.counters
+	m := choose(own)
+	if m.Version > own.Version {
+		s.Apply(t, index, &metapb.Command{Op: &metapb.Command_RaiseVersion{RaiseVersion: &metapb.RaiseVersion{
+			Version: uint32(m.Version), MapEpoch: uint32(own.Epoch), NextSession: c.NextSession, NextMember: c.NextMember,
+		}}})
+	}
 	s.cluster.mapHistory = codec.NewMapHistory(m)
 	s.queue.followMap(t, s.cluster.setMap(t, m))
 }

@@ -173,9 +173,14 @@ func (m *machines) restoreBackup(released string) {
 	if first := run(t, ".", "head", "-n", "1", backup); first != "rfs metadata backup 2\n" {
 		t.Errorf("the backup begins with %q, want format 2", first)
 	}
-	for _, n := range replicas {
+	m.recoverFrom(backup)
+}
+
+// recoverFrom loses all replicas, and goes on with one. The client must be stopped.
+func (m *machines) recoverFrom(backup string) {
+	for _, n := range daemons[:3] {
 		m.do("kill", n)
-		mounttest.Check(t, os.RemoveAll(filepath.Join(dir, n, "meta")))
+		mounttest.Check(m.t, os.RemoveAll(filepath.Join(dir, n, "meta")))
 	}
 	m.do("exec", "meta1", "rfsd", "cluster", "recover", "--config", dir+"/meta1/rfsd.toml", "--from", backup, "--yes")
 	m.restart("meta1", "client")

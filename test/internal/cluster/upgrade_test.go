@@ -459,6 +459,33 @@ func keysAndMetricsStay(t *testing.T, released string) {
 	}
 }
 
+// A backup from before an upgrade is restored after it. The test replaces the cluster, and leaves it with one replica.
+func TestUpgradeAndRestore(t *testing.T) {
+	for _, release := range []int{2, 3} { // the first release makes none
+		t.Run(fmt.Sprint("0.", release), func(t *testing.T) {
+			needReleased(t, release)
+			upgraded.Do(func() {})
+			run(t, ".", "env", "RFS_BIN="+releases[release-1], script, "renew")
+			m, a, backup := start(t), &aged{t: t, files: map[string][]byte{}}, filepath.Join(t.TempDir(), "backup")
+			a.store("whole")
+			a.unlock()
+			m.do("kill", "client", "TERM")
+			run(t, ".", releases[release-1]+"/rfs", "meta", "backup", backup)
+			m.exchange(os.Getenv("RFS_BIN"), daemons...)
+			m.healthy()
+			m.raise(placement.Newest)
+			m.awaitConversion()
+			m.recoverFrom(backup)
+			if v := m.newest().Version; v != placement.Newest {
+				t.Errorf("the restore has taken the cluster back to version %d", v)
+			}
+			a.check()
+			a.write("restored", content(10, 3<<20))
+			run(t, ".", "rfs", "fsck")
+		})
+	}
+}
+
 // TestUpgradeFromFourth replaces the cluster, and leaves it with one replica. So it must be the last test.
 func TestUpgradeFromFourth(t *testing.T) {
 	needReleased(t, 4)
