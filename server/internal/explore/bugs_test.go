@@ -64,3 +64,11 @@ func TestTheSearchFindsPlantedBugs(t *testing.T) {
 		}
 	}
 }
+
+func TestTheSearchFindsACircle(t *testing.T) {
+	start, a, b, end := &trail{}, &trail{}, &trail{}, &trail{}
+	a.sources, b.sources, end.sources = []*trail{start, b}, []*trail{a}, []*trail{start}
+	if checkEnds(map[string]*trail{"start": start, "a": a, "b": b, "end": end}, []*trail{end}) == nil {
+		t.Error("two states that lead only to each other pass")
+	}
+}

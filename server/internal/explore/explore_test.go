@@ -8,7 +8,10 @@ import (
 	"rfs/placement"
 )
 
-var more = flag.Int("more", 0, "allow so many more faults in each search")
+var (
+	more = flag.Int("more", 0, "allow so many more faults in each search")
+	wide = flag.Bool("wide", false, "also run the searches that take minutes")
+)
 
 // docs/internals/testing.md has these bounds, too.
 func TestNoSyncedWriteIsLost(t *testing.T) {
@@ -30,6 +33,26 @@ func TestNoSyncedWriteIsLost(t *testing.T) {
 		{3, 1, 0, []kind{overlay, fold}, allKinds, 1},
 		{4, 2, 0, []kind{overlay}, allKinds, 1},
 		{4, 2, 1, []kind{overlay}, 0, 2},
+		{4, 2, 0, []kind{overlay}, deaths, 2},
+		{2, 3, 0, []kind{overlay}, deaths, 3},
+		{2, 1, 0, []kind{overlay, full}, crashes, 1},
+	} {
+		b.explore(t, placement.Newest)
+	}
+}
+
+func TestWideStripes(t *testing.T) {
+	if !*wide {
+		t.Skip("the part search-wide runs them")
+	}
+	for _, b := range []bounds{
+		{2, 3, 0, []kind{trim}, allKinds, 1},
+		{2, 3, 0, []kind{overlay, fold}, crashes, 1},
+		{2, 3, 0, []kind{overlay, full}, 0, 1},
+		{4, 2, 0, []kind{overlay, fold}, crashes, 1},
+		{4, 2, 0, []kind{overlay, full}, 0, 1},
+		{4, 2, 0, []kind{full}, powerCuts, 1},
+		{2, 3, 1, []kind{overlay}, allKinds, 1},
 	} {
 		b.explore(t, placement.Newest)
 	}

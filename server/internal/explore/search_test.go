@@ -1,6 +1,7 @@
 package explore
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -51,6 +52,9 @@ type trail struct {
 	before *trail
 	what   string
 	who    int
+
+	sources []*trail // all states that lead here without a fault
+	ends    bool     // healing can end from here
 }
 
 func (t *trail) String() string {
@@ -62,34 +66,56 @@ func (t *trail) String() string {
 
 // run visits the states with the fewest faults first. It returns the first violation, with the way there.
 func (x *search) run() (err error) {
-	seen := map[string]bool{}
 	x.plans = map[planInput][]placement.Move{}
-	var from state
-	todo := []state{x.first()}
-	next := func(s state, what string, who int) {
+	from := x.first()
+	from.trail = &trail{what: "begin", who: -1}
+	seen, todo := map[string]*trail{}, []state{from}
+	var ends []*trail
+	reach := func(s state, what string, who int) *trail {
 		x.steps++
 		s.follow(&from)
-		if key := s.key(); !seen[key] && err == nil {
-			s.trail = &trail{from.trail, what, who}
-			seen[key], todo, err = true, append(todo, s), s.check()
+		key := s.key()
+		if s.trail = seen[key]; s.trail == nil {
+			s.trail = &trail{before: from.trail, what: what, who: who}
+			seen[key], todo, err = s.trail, append(todo, s), cmp.Or(err, s.check())
 			x.states++
 		}
+		return s.trail
+	}
+	step := func(s state, what string, who int) {
+		to := reach(s, what, who)
+		to.sources = append(to.sources, from.trail)
 	}
 	for len(todo) > 0 && err == nil {
 		var mayFail []state
 		for ; len(todo) > 0 && err == nil; todo = todo[1:] {
-			if from = todo[0]; !from.proceed(next) && err == nil {
-				err = from.checkHealed()
+			if from = todo[0]; !from.proceed(step) && err == nil {
+				ends, err = append(ends, from.trail), from.checkHealed()
 			}
 			if from.faults < x.most {
 				mayFail = append(mayFail, from)
 			}
 		}
 		for _, from = range mayFail {
-			from.fail(next)
+			from.fail(func(s state, what string, who int) { reach(s, what, who) })
 		}
 	}
-	return err
+	return cmp.Or(err, checkEnds(seen, ends))
+}
+
+// checkEnds returns an error if the steps from some state go round in circles, and reach none of the ends.
+func checkEnds(all map[string]*trail, ends []*trail) error {
+	for ; len(ends) > 0; ends = ends[1:] {
+		if t := ends[0]; !t.ends {
+			t.ends, ends = true, append(ends, t.sources...)
+		}
+	}
+	for _, t := range all {
+		if !t.ends {
+			return fmt.Errorf("healing never ends:%v", t)
+		}
+	}
+	return nil
 }
 
 // check returns an error if a synced write is gone, or can be read in its old form, and the map does not say so.

@@ -79,12 +79,16 @@ func runHunt(ctx context.Context, t testing.TB, seed, without uint64, log *slog.
 	h.archive = newArchive(h)
 	h.hunting.Store(true)
 	if born < placement.Newest {
+		h.must("backup", h.backUp(ctx))
 		h.upgradeAmidOutages(h.rand(79))
 	}
 	for _, d := range h.stores[:targets] { // again, with the options of a hunt
 		h.takeImage(d, nil)
 	}
-	h.must("backup", h.backUp(ctx))
+	older := h.backup
+	if h.must("backup", h.backUp(ctx)); older != nil { // the newer one keeps its packs
+		h.backup = older
+	}
 	if seed%10 == 3 { // the crew works there
 		h.must("group", h.addGroup(ctx))
 	}

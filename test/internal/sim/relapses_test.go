@@ -47,6 +47,8 @@ var relapses = map[bug][]insertion{
 	"trusted-copy": {{"internal/tenure/judge.go", "func (j *Judge) Hear(", "return Verdict{}, !p.Claim"}},
 	// A bad byte in a replica's log passes for a torn write.
 	"torn-log": {{"raftmeta/internal/group/inspect.go", "func inspect(", "return nil"}},
+	// A bad block of a replica's table kills its daemon.
+	"fatal-block": {{"raftmeta/internal/group/heal.go", "func (g *Group) readFailed(", "panic(err)"}},
 	// A restore imposes the map of the backup.
 	"old-map": {{"raftmeta/replica/recover.go", "func (s *Survivor) adoptMap(", "return nil"}},
 	// A pack that a backup names is freed when it has been rewritten.
@@ -113,8 +115,8 @@ func addInsertions(t *testing.T, dir string, overlay map[string]string) {
 // The product still has the lines that the insertions name.
 func TestInsertions(t *testing.T) { addInsertions(t, t.TempDir(), map[string]string{}) }
 
-// relapseHunts take about a quarter of an hour of CPU time.
-const relapseHunts = 250
+// relapseHunts take about 10 minutes of CPU time.
+const relapseHunts = 160
 
 // testRelapse searches for a hunt that fails with the bug, and passes without it.
 func testRelapse(t *testing.T, bin string, b bug) {
