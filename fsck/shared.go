@@ -244,10 +244,27 @@ func (c *checker) findEmptyObjects(ctx context.Context, part rfs.InodeRange) {
 		}
 		for i := 0; i < len(all) && all[0].seen == 0 && ctx.Err() == nil; i++ {
 			if r := &all[i]; r.Whole && r.File != 0 && c.isUnchanged(ctx, r) {
-				c.report.add(&Finding{Kind: NoData, Inode: r.File, Object: r.Object, Offset: r.Off})
+				c.report.add(&Finding{Kind: NoData, Inode: r.File, Object: r.Object, Offset: c.startOf(ctx, r)})
 			}
 		}
 	}
+}
+
+// startOf returns where the bytes of r begin in their file. Those of its own object begin where no extent covers them.
+func (c *checker) startOf(ctx context.Context, r *reference) int64 {
+	if !r.isOwner() {
+		return r.Off
+	}
+	a, _, _ := c.askOwner(ctx, r.Object)
+	start := r.Off
+	c.allParts(ctx, &a, attr.Extent{Len: a.Size, Object: r.Object}, func(x attr.Extent) bool {
+		if x.Len > 0 && x.Object == r.Object {
+			start = x.Off
+			return false
+		}
+		return true
+	})
+	return start
 }
 
 // isUnchanged reports whether the file of r is known to still need the referenced bytes.

@@ -152,7 +152,12 @@ func testDamagedSharedData(t *testing.T) {
 		c.loseShards(gone.Inode, gone.Layout, i, 4)
 	}
 	c.loseShards(clone.Object(), clone.Layout, 1, 4)
-	c.finds(true, "lost /d/clone", "lost /d/source", "no-data /.snapshots/s/d/gone", "no-data /d/clone")
+	res := c.finds(true, "lost /d/clone", "lost /d/source", "no-data /.snapshots/s/d/gone", "no-data /d/clone")
+	for _, f := range res.Findings {
+		if f.Kind == NoData && f.Inode == clone.Inode && f.Offset/stripeSize != 1 {
+			t.Errorf("the clone's first stripe is intact, and fsck finds %+v", f)
+		}
+	}
 }
 
 func recordKey(object rfs.InodeID) []byte {
