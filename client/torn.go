@@ -63,8 +63,7 @@ func (er *endRepair) readableSize(ctx context.Context, size int64) (int64, error
 	end, known := gap.Get(f)
 	if !known {
 		var err error
-		end, err = er.sealed.search(ctx, f.Sure(), f.End, false, func(o *stripeio.Object, off, end int64) (int64, error) { return o.FirstGap(ctx, off, end) })
-		if err != nil {
+		if end, err = er.findGap(ctx, f.Sure(), f.End); err != nil {
 			return 0, fmt.Errorf("the end of %v, whose writer has died: %w", er.id, err)
 		}
 		er.mu.Lock()
@@ -75,6 +74,23 @@ func (er *endRepair) readableSize(ctx context.Context, size int64) (int64, error
 		return size, nil
 	}
 	return min(size, end), nil
+}
+
+// findGap returns the first gap from off to end, or else end. A stripe in a forfeited slot is no gap, since it may have
+// been synced. Reads of it fail.
+func (er *endRepair) findGap(ctx context.Context, off, end int64) (int64, error) {
+	firstGap := func(o *stripeio.Object, off, end int64) (int64, error) { return o.FirstGap(ctx, off, end) }
+	for stripe := er.layout.StripeSize(); off < end; {
+		at, err := er.sealed.search(ctx, off, end, false, firstGap)
+		if err == nil && at < end {
+			err = er.checkDoubt(ctx, at, 1)
+		}
+		if !errors.Is(err, errDoubtful) {
+			return at, err
+		}
+		off = at + min(stripe-at%stripe, end-at)
+	}
+	return end, nil
 }
 
 // cutTorn truncates a torn file at its first gap.

@@ -162,6 +162,48 @@ func testLostBytesNeverReadAsZeros(t *testing.T) {
 	c.ok(sparse.Close(ctx))
 }
 
+// A dead writer's file ends at its first gap, but a stripe in a forfeited slot is none.
+func TestAForfeitDoesNotShortenATornFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 8 * stripeSize
+		c, ctx, paths := startClusterOf(t, "", 7), t.Context(), []string{"/doubtful", "/salvaged"}
+		cl, err := c.Connect()
+		c.ok(err)
+		dead, err := cl.Files(ctx)
+		c.ok(err)
+		for _, path := range paths {
+			f, err := dead.CreatePath(ctx, path, attr.CreateSpec{Mode: 0o644}, client.OpenWrite)
+			c.ok(errors.Join(err, dead.SyncDir(ctx, rfs.RootInode)))
+			_, err = f.WriteAt(ctx, bytes.Repeat([]byte{1}, size), 0)
+			c.ok(errors.Join(err, f.Flush(ctx)))
+		}
+		c.ok(c.Admin().Meta.Evict(ctx, dead.Session()))
+		_, _ = dead.Close(ctx), cl.Close() // the session is lost
+		time.Sleep(time.Minute)            // the service recovers the sizes
+		fs, end := c.connect()
+		defer end()
+		for _, path := range paths {
+			if a, err := fs.Walk(ctx, path); !a.Filled.Doubt || a.Size != size {
+				t.Fatalf("%s is not torn: %+v, %v", path, a, err)
+			}
+		}
+		c.giveUp(fs.Map(), fs.Map().Pools[0].Slots[0].Members[:3])
+		_, err = c.WaitMap(ctx, func(m *placement.Map) bool { return m.InSync(&m.Pools[0]) })
+		file := c.root()
+		file.IsDir, file.Below = false, [][]byte{[]byte("salvaged")}
+		c.ok(errors.Join(err, file.Salvage(ctx)))
+		for _, path := range paths {
+			f, err := fs.OpenPath(ctx, path, client.OpenWrite|client.OpenAppend)
+			c.ok(err)
+			if _, _, err = f.Append(ctx, []byte("x")); f.Size() != size+1 {
+				t.Errorf("%s has %d bytes after an append: %v", path, f.Size(), err)
+			}
+			c.ok(f.Close(ctx))
+		}
+		c.wantAlarm(true)
+	})
+}
+
 func TestTheAlarmLastsUntilTheFilesAreDealtWith(t *testing.T) {
 	withGroups(t, func(t *testing.T, c *cluster) {
 		fs, end := c.connect()

@@ -326,7 +326,13 @@ func (dm *damage) salvage(t *Tx, cmd *metapb.SubtreeCommand) *metapb.Response {
 			t.voidHash(live.Inode) // it may be that of the lost bytes
 			t.voidAbove(live)
 		}
-		t.putHarm(v.reader, n, h)
+		isTorn := n.Filled.Doubt
+		if isTorn { // the file would now end at its first lost stripe
+			n.Filled.DropUnsure()
+		}
+		if t.putHarm(v.reader, n, h); isTorn && v.moment == nil {
+			t.putNode(n)
+		}
 	}
 	return &metapb.Response{}
 }
