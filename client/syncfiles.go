@@ -8,6 +8,7 @@ import (
 
 	"rfs"
 	"rfs/client/internal/stripeio"
+	"rfs/internal/base/parallel"
 )
 
 // DelayNames defers the reports of new names until the caller calls end. A name is then reported only when somebody
@@ -23,12 +24,14 @@ func (fs *FS) SyncFiles(ctx context.Context, files []rfs.InodeID) error {
 	fs.packs.Write(ctx)
 	pools := map[rfs.PoolID]unsynced{} // the files' touched slots, merged by pool
 	closed := map[rfs.InodeID]unsynced{}
-	var open []rfs.InodeID
+	var open, unknown []rfs.InodeID
 	fs.mu.Lock()
 	for _, id := range files {
 		u, ok := fs.takeUnsynced(id)
 		if !ok {
 			open = append(open, id)
+		} else if len(u.touched) == 0 {
+			unknown = append(unknown, id)
 		}
 		if len(u.touched) == 0 {
 			continue
@@ -55,7 +58,23 @@ func (fs *FS) SyncFiles(ctx context.Context, files []rfs.InodeID) error {
 			return err
 		}
 	}
-	return nil
+	return parallel.Each(unknown, syncsAtOnce, func(id rfs.InodeID) error { return fs.syncUnknown(ctx, id) })
+}
+
+// syncsAtOnce is how many files without a record share their SYNCs.
+const syncsAtOnce = 32
+
+// syncUnknown syncs a file of whose changes the client has no record. The record may have expired during an outage in
+// which the targets have lost them.
+func (fs *FS) syncUnknown(ctx context.Context, id rfs.InodeID) error {
+	a, err := fs.meta.GetattrLazy(ctx, id)
+	if err == nil && a.IsRegular() && a.Size > 0 {
+		err = fs.syncFile(ctx, id)
+	}
+	if errors.Is(err, rfs.ErrStale) { // it was removed
+		return nil
+	}
+	return err
 }
 
 // takeUnsynced removes and returns the record of a file's unsynced changes. It returns false if the file is open or

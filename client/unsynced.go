@@ -93,7 +93,7 @@ func isCutShort(err error) bool {
 	return errors.Is(err, rfs.ErrSessionLost) || errors.Is(err, context.Canceled)
 }
 
-// dropSynced forgets changes that the targets have synced by themselves.
+// dropSynced forgets changes that the targets have synced by themselves, or else have lost. The service knows which.
 func (fs *FS) dropSynced() {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()

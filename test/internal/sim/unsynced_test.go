@@ -74,6 +74,37 @@ func TestFsyncFailsForTheLostWritesOfAnotherClient(t *testing.T) {
 	}
 }
 
+// The client has forgotten its changes by the time that it syncs them.
+func TestSyncFilesFailsLongAfterALoss(t *testing.T) {
+	tell(t, func(s *story) {
+		a := s.actor("a")
+		f := a.open("f", client.OpenWrite)
+		s.flushAt(f, letters(2*stripeSize), 0)
+		s.must(errors.Join(f.Close(s.ctx), a.SyncDir(s.ctx, s.dir)))
+		a.cutFromTargets(90 * time.Second)
+		s.crashTargets()
+		time.Sleep(90 * time.Second)
+		if err := a.SyncFiles(s.ctx, []rfs.InodeID{f.Inode()}); !errors.Is(err, rfs.ErrUnavailable) {
+			t.Errorf("the sync of lost bytes: %v", err)
+		}
+	})
+}
+
+// The leader has not probed the source yet.
+func TestFsyncFailsForACloneOfLostWrites(t *testing.T) {
+	tell(t, func(s *story) {
+		a, b := s.actor("a"), s.actor("b")
+		a.put("f", letters(2*stripeSize))
+		s.must(a.SyncDir(s.ctx, s.dir))
+		a.cutFromTargets(time.Minute)
+		s.crashTargets()
+		clone := b.open("clone", client.OpenWrite)
+		_, err := b.open("f", client.OpenRead).CloneRange(s.ctx, 0, clone, 0, 2*stripeSize)
+		s.must(err)
+		s.syncFailsOnce(clone)
+	})
+}
+
 // close(2) returns before the mount has reported the file.
 func TestFsyncFailsForTheLostWritesOfADeadClient(t *testing.T) {
 	tell(t, func(s *story) {
