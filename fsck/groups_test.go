@@ -87,11 +87,36 @@ func (c *cluster) restore(backup *bytes.Buffer, groups ...uint32) {
 		c.t.Fatalf("%d groups are restored", len(all))
 	}
 	for _, s := range all {
-		c.ok(errors.Join(s.Recover(members[0].Addr), s.Close()))
+		_, _, err := s.LearnMap(c.t.Context(), c.Admin().Network.Transport, c.Admin().Network.Arena, c.t.TempDir())
+		c.ok(errors.Join(err, s.Recover(members[0].Addr), s.Close()))
 	}
 	c.ok(c.StartMeta(c.t.Context(), 0))
 	time.Sleep(10 * time.Second) // the targets have registered again
 	c.ok(c.WaitSynced(c.t.Context()))
+}
+
+// The targets still have the files that were made after the first restore.
+func TestASecondRestoreRepeatsNoNumber(t *testing.T) {
+	for _, groups := range [][]uint32{{0, 1, 2}, {1}} {
+		withGroups(t, func(t *testing.T, c *cluster) {
+			backup, used := c.backup().Bytes(), map[rfs.InodeID]bool{}
+			for round := range 2 {
+				c.restore(bytes.NewBuffer(backup), groups...)
+				fs, end := c.connect()
+				for _, g := range groups {
+					path := []string{"/new", "/1/new", "/1/2/new"}[g]
+					c.write(fs, path, bigFile)
+					a, err := fs.Walk(t.Context(), path)
+					if c.ok(err); used[a.Inode>>32] {
+						t.Errorf("restore %d of the groups %v: %s is %v, in a used block", round, groups, path, a.Inode)
+					}
+					used[a.Inode>>32] = true
+				}
+				c.read(fs, "/1/big", "/1/big", bigFile)
+				end()
+			}
+		})
+	}
 }
 
 func TestDamageInAFurtherGroupHasItsPath(t *testing.T) {

@@ -123,7 +123,7 @@ func TestRestoreAfterRepack(t *testing.T) {
 	})
 }
 
-// The deadline that a backup has for a space may have been extended since.
+// The deadline that a backup has for a space may have been extended since, and a file may have left the trash.
 func TestRestoreAfterTheDeadlineOfASpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const week = 7 * 24 * time.Hour
@@ -135,6 +135,8 @@ func TestRestoreAfterTheDeadlineOfASpace(t *testing.T) {
 		}
 		b.want["/jobs/short/result"] = b.want["/large"]
 		x.write("/jobs/short/result", b.want["/large"].bytes, 0)
+		x.ok(x.root.SetTrash(ctx, time.Minute))
+		x.remove("0.o")
 		x.ok(x.Close(ctx))
 		restore(t, b.DevCluster, func() {
 			_, err := meta.ExtendJob(ctx, "short", time.Hour, true)
@@ -142,13 +144,40 @@ func TestRestoreAfterTheDeadlineOfASpace(t *testing.T) {
 			time.Sleep(time.Minute)
 		})
 		b.check()
+		if left := newTenant(t, b.DevCluster).trash(); len(left) != 1 {
+			t.Errorf("the trash has %q", left)
+		}
 		for name, want := range map[string]time.Duration{"short": week, "long": 2 * week, "endless": 0} {
 			jobs, err := meta.Jobs(ctx, name)
-			x.ok(err)
+			if x.ok(err); jobs[0].Spared == nil || time.Until(*jobs[0].Spared).Round(time.Hour) != week {
+				t.Errorf("sweeps spare %s until %v", name, jobs[0].Spared)
+			}
 			if at := jobs[0].Expires; (at == nil) != (want == 0) || at != nil && time.Until(*at).Round(time.Hour) != want {
 				t.Errorf("%s ends at %v, want in %v", name, at, want)
 			}
 		}
+	})
+}
+
+// A reader of pages copies a file out of its pack if another client has it open for writing.
+func TestRestoreAfterAReaderHasUnpacked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, ctx := newBuild(t, 1, 1), t.Context()
+		x, y := newTenant(t, b.DevCluster), newTenant(t, b.DevCluster)
+		restore(t, b.DevCluster, func() {
+			for path := range b.want {
+				idle, f := x.open(path, client.OpenWrite), y.open(path, client.OpenRead)
+				_, pages, err := f.ReadPages(ctx, make([]byte, rfs.BlockSize), 0)
+				if pages == nil {
+					t.Fatal(path, err)
+				}
+				pages.Dropped()
+				x.ok(errors.Join(f.Close(ctx), idle.Close(ctx)))
+			}
+			x.ok(errors.Join(x.Close(ctx), y.Close(ctx)))
+			b.clean()
+		})
+		b.check()
 	})
 }
 

@@ -233,7 +233,8 @@ the end of a job was missed.
 The living jobs are what "` + strings.Join(admin.Squeue, " ") + `" prints or, with --jobs, the words in a
 file or on standard input, as PBS has them, too: 4711.server keeps the space 4711, 4712[7].server keeps 4712_7, and
 4712[].server keeps those of the whole array. Only spaces are swept whose names begin with a digit. Those that clients have
-mounted stay, and so do those that "rfs job end --keep" has kept. SQUEUE_* and SLURM_CLUSTERS are ignored.`,
+mounted stay, and so do those that "rfs job end --keep" has kept. After "rfsd cluster recover", the recovered spaces
+stay for 7 days. SQUEUE_* and SLURM_CLUSTERS are ignored.`,
 		Example: "  rfs job sweep\n  rfs job sweep --yes\n  qselect | rfs job sweep --jobs - --yes",
 		Args:    cli.Args(cobra.NoArgs),
 		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, _ []string) error {

@@ -170,7 +170,7 @@ func showRecovered(w io.Writer, recs []replica.Recovery) {
 		fmt.Fprintf(w, "replica %d is now the only replica of %s, with the state of %s.\n", rec.Replica, nameOf(rec), momentOf(rec))
 	}
 	if recs[0].Group == 0 {
-		fmt.Fprintln(w, `no space of a job expires in the next 7 days: check their deadlines with "rfs job ls"`)
+		fmt.Fprintln(w, `the recovered spaces, the trash and the purges wait for 7 days: see "rfs job ls"`)
 	}
 	switch group := recs[0].Group; {
 	case len(recs) > 1:

@@ -101,6 +101,20 @@ func Choose(all []Known) Known {
 	return Known{continued(from, newest.Map, max(from.Version, all[0].Map.Version)), append(slices.Clip(gaps), gap)}
 }
 
+// Missed returns how many recoveries have happened of which all[0] does not know.
+func Missed(all []Known) (most int) {
+	count := func(k Known) (n int) {
+		for _, g := range k.Gaps {
+			n += len(g.Members)
+		}
+		return n
+	}
+	for _, k := range all {
+		most = max(most, count(k)-count(all[0]))
+	}
+	return most
+}
+
 // continued returns a copy of from with the epochs and the addresses of newest, and the version v.
 func continued(from, newest *placement.Map, v placement.Version) *placement.Map {
 	m := &placement.Map{

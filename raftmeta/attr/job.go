@@ -52,6 +52,8 @@ type JobSpace struct {
 	Spread bool   `json:"spread,omitempty"` // as in Birth
 	// Unanswered says that this group has not answered, so that Used and Flow are not known.
 	Unanswered bool `json:"unanswered,omitempty"`
+	// Spared is the time before which no sweep may end the space, because it stems from recovered metadata.
+	Spared *time.Time `json:"spared_until,omitempty"`
 }
 
 // JobFromPB converts a message to a JobSpace.
@@ -67,6 +69,9 @@ func JobFromPB(x *metapb.Job) JobSpace {
 	}
 	if x.GetUntil() > 0 {
 		j.Expires = new(time.Unix(0, x.GetUntil()))
+	}
+	if x.GetSpared() > 0 {
+		j.Spared = new(time.Unix(0, x.GetSpared()))
 	}
 	if x.GetKept() {
 		j.State = JobKept

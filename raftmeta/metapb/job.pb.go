@@ -610,6 +610,7 @@ type Job struct {
 	Kept    bool                   `protobuf:"varint,10,opt,name=kept,proto3" json:"kept,omitempty"`       // the job has ended
 	Ended   bool                   `protobuf:"varint,11,opt,name=ended,proto3" json:"ended,omitempty"`     // its files are being removed
 	Spread  bool                   `protobuf:"varint,19,opt,name=spread,proto3" json:"spread,omitempty"`   // as in Birth
+	Spared  int64                  `protobuf:"varint,20,opt,name=spared,proto3" json:"spared,omitempty"`   // ns since 1970; a recovery keeps it from being swept until then. Cluster version 9
 	Removed uint64                 `protobuf:"varint,12,opt,name=removed,proto3" json:"removed,omitempty"` // files and directories, so far
 	// The rest is in answers only.
 	Mounts        uint32 `protobuf:"varint,13,opt,name=mounts,proto3" json:"mounts,omitempty"` // sessions that have it mounted
@@ -734,6 +735,13 @@ func (x *Job) GetSpread() bool {
 		return x.Spread
 	}
 	return false
+}
+
+func (x *Job) GetSpared() int64 {
+	if x != nil {
+		return x.Spared
+	}
+	return 0
 }
 
 func (x *Job) GetRemoved() uint64 {
@@ -1236,7 +1244,7 @@ const file_raftmeta_metapb_job_proto_rawDesc = "" +
 	"ListLimits\"6\n" +
 	"\bListJobs\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
-	"\x06spaces\x18\x02 \x03(\x04R\x06spaces\"\xd7\x03\n" +
+	"\x06spaces\x18\x02 \x03(\x04R\x06spaces\"\xef\x03\n" +
 	"\x03Job\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05label\x18\x02 \x01(\tR\x05label\x12\x14\n" +
@@ -1250,7 +1258,8 @@ const file_raftmeta_metapb_job_proto_rawDesc = "" +
 	"\x04kept\x18\n" +
 	" \x01(\bR\x04kept\x12\x14\n" +
 	"\x05ended\x18\v \x01(\bR\x05ended\x12\x16\n" +
-	"\x06spread\x18\x13 \x01(\bR\x06spread\x12\x18\n" +
+	"\x06spread\x18\x13 \x01(\bR\x06spread\x12\x16\n" +
+	"\x06spared\x18\x14 \x01(\x03R\x06spared\x12\x18\n" +
 	"\aremoved\x18\f \x01(\x04R\aremoved\x12\x16\n" +
 	"\x06mounts\x18\r \x01(\rR\x06mounts\x12\x1f\n" +
 	"\vlimit_bytes\x18\x0e \x01(\x03R\n" +

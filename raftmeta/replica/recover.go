@@ -169,13 +169,13 @@ func (s *Survivor) known() (k keptmap.Known, err error) {
 // adoptMap gives the state the best of all maps, and records the recovery for the daemons that were not heard.
 func (s *Survivor) adoptMap(t *state.Tx, index uint64, gaps []keptmap.Gap) error {
 	var next keptmap.Known
-	s.st.AdoptMap(t, index, func(own *placement.Map) *placement.Map {
+	s.st.AdoptMap(t, index, func(own *placement.Map) (*placement.Map, int) {
 		all := []keptmap.Known{{Map: own, Gaps: gaps}}
 		if s.heard != nil {
 			all = append(all, *s.heard...)
 		}
 		next = keptmap.Choose(all)
-		return next.Map
+		return next.Map, keptmap.Missed(all)
 	})
 	if !next.Map.Has(placement.Version5) {
 		return nil

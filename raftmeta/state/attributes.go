@@ -164,6 +164,9 @@ func (ns *names) commitTo(t *Tx, n *Inode, op *metapb.Commit) {
 	if n.Commit(op); shared {
 		n.Filled.DropUnsure()
 	}
+	if was := n.packed.Pack; was != 0 && n.Place.Pack == 0 { // a reader may have copied the file out, unchanged
+		t.keepForBackups(was)
+	}
 	ns.packs.count(t, n)
 	ns.unsynced.noteCommit(t, n, op)
 	ns.fallbacks.noteCommit(t, n)

@@ -1,6 +1,10 @@
 package state
 
-import "rfs/raftmeta/codec"
+import (
+	"time"
+
+	"rfs/raftmeta/codec"
+)
 
 // clock measures the age of files and ghosts. The leader copies its own time into last once a minute. A forward jump
 // means an outage, during which nobody could use a file, or a wrong clock. In both cases the purge and the expiry of
@@ -20,6 +24,13 @@ func (r reader) clock() (clock, error) {
 func (tr *trash) putClock(t *Tx, c clock) {
 	tr.clock = c
 	t.set(keyOf(t.half, kClock), encodeNumbers(c.last, c.owed))
+}
+
+// pause makes the pause last at least so long, if the clock has ever ticked.
+func (tr *trash) pause(t *Tx, long time.Duration) {
+	if tr.clock.last != 0 {
+		tr.putClock(t, clock{tr.clock.last, max(tr.clock.owed, int64(long))})
+	}
 }
 
 // startClock is called before a trash or rule is added. If none existed before, the clock has not been ticking, so

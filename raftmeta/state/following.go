@@ -73,9 +73,14 @@ func (s *Machine) follow(t *Tx, op *grouppb.Followed) *metapb.Response {
 		s.changeMap(t, m)
 	}
 	self := proto.CloneOf(s.cluster.groups.self)
-	if self.Serves = self.GetServes() || op.GetServes(); len(op.GetBlocks()) > len(self.GetBlocks()) {
+	if len(op.GetBlocks()) > len(self.GetBlocks()) {
 		self.Blocks = op.GetBlocks()
+		if c := &s.cluster.counters; !self.GetServes() && self.GetRecoveries() > 0 && s.cluster.has(placement.Version9) {
+			// Only the last block is sure to be unused: see noteReport.
+			c.NextInode = max(c.NextInode, uint64(slices.Max(self.Blocks))*route.BlockSize+c.NextInode%route.BlockSize)
+		}
 	}
+	self.Serves = self.GetServes() || op.GetServes()
 	if owners := op.GetOwners(); owners != nil {
 		s.accounts.followOwners(t, owners.GetAll())
 		self.OwnersLimited = owners.GetIndex()

@@ -2,6 +2,7 @@ package state
 
 import (
 	"slices"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"google.golang.org/protobuf/proto"
@@ -86,11 +87,7 @@ func (gs *groups) skipLent(next uint64) uint64 {
 
 // leap is a part of Machine.Leap. It returns the number with which the group goes on instead of next.
 func (gs *groups) leap(t *Tx, next uint64) uint64 {
-	if gs.self != nil {
-		self := proto.CloneOf(gs.self)
-		self.Recoveries, self.Serves = self.GetRecoveries()+1, false
-		gs.putSelf(t, self)
-	} else if gs.table != nil {
+	if gs.table != nil {
 		// Groups that were added or got a block since then say so in their next reports, unless they are lost.
 		table := proto.CloneOf(gs.table)
 		table.Version += 1 << 32
@@ -99,6 +96,14 @@ func (gs *groups) leap(t *Tx, next uint64) uint64 {
 		gs.putTable(t, table)
 	}
 	return gs.skipLent(next + numberLeap)
+}
+
+// noteRecovery makes a further group tell the first one of its recovery. The time makes the number rise also if the
+// same backup was restored before.
+func (gs *groups) noteRecovery(t *Tx, now time.Time) {
+	self := proto.CloneOf(gs.self)
+	self.Recoveries, self.Serves = max(self.GetRecoveries()+1, uint32(now.Unix())), false
+	gs.putSelf(t, self)
 }
 
 func (gs *groups) putSelf(t *Tx, self *grouppb.Self) {

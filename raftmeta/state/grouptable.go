@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/internal/route"
@@ -153,6 +154,8 @@ func (c *cluster) noteReport(table *grouppb.Table, r *grouppb.Report) *metapb.Re
 			return metapb.Refuse(wire.StatusExist, "groups %d and %d have the same inode numbers: restore both from one backup", g.GetNumber(), other)
 		}
 	}
+	// A recovered group may have used the blocks that it has forgotten.
+	needsUnused := c.has(placement.Version9) && !self.GetServes() && self.GetRecoveries() > g.GetRecoveries()
 	g.Replicas, g.Recoveries = r.GetReplicas(), max(g.GetRecoveries(), self.GetRecoveries())
 	g.Preferred = preferredOf(table, g)
 	switch state := g.GetState(); {
@@ -161,7 +164,7 @@ func (c *cluster) noteReport(table *grouppb.Table, r *grouppb.Report) *metapb.Re
 	case state == grouppb.Group_DRAINING && self.GetClosed() && r.GetTableVersion() == table.GetVersion():
 		g.State = grouppb.Group_CLOSED
 	}
-	if r.GetWantsBlock() && len(self.GetBlocks()) == len(g.GetBlocks()) {
+	if needsUnused || r.GetWantsBlock() && len(self.GetBlocks()) == len(g.GetBlocks()) {
 		return c.lendBlock(table, g)
 	}
 	return nil

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"rfs"
 	"rfs/internal/base/hlc"
 	"rfs/placement"
@@ -23,8 +25,9 @@ const (
 	sessionLeap = 1 << 16
 	// MemberLeap is how many replicas may have been added since. If such a replica comes back, its ID is refused.
 	MemberLeap = 100
-	// spaceReprieve is the time after a recovery in which no space of a job expires.
-	spaceReprieve = 7 * 24 * time.Hour
+	// reprieve is the time after a recovery in which nothing goes by its age. The lost commands may have extended
+	// a space, moved its results out, read an old file, or taken one out of the trash.
+	reprieve = 7 * 24 * time.Hour
 )
 
 // Leap skips all numbers and epochs that the cluster may have handed out after the log entry index. lost is how many
@@ -40,21 +43,35 @@ func (s *Machine) Leap(t *Tx, index, lost, clock uint64) {
 	for n := uint64(0); n < lost && s.cluster.groups.owns(rfs.InodeID(c.NextInode)); n += attr.MaxNumbers { // the cleaner handles one such range at a time
 		s.queue.addUnknown(t, attr.InodeRange{Next: c.NextInode + n, End: c.NextInode + n + attr.MaxNumbers})
 	}
-	c.NextInode = s.cluster.groups.leap(t, c.NextInode)
-	c.NextSession += sessionLeap
-	c.NextMember += MemberLeap
+	s.skipNumbers(t)
 	s.cluster.seeClock(clock)
-	s.extendSpaces(t, hlc.Time(clock))
-	if s.cluster.groups.self == nil { // a further group has the first one do this
+	now := hlc.Time(clock)
+	s.spareSpaces(t, now)
+	s.trash.pause(t, reprieve)
+	if s.cluster.groups.self == nil {
 		s.recoverMap(t)
+	} else { // the first group then does that
+		s.cluster.groups.noteRecovery(t, now)
 	}
 }
 
-// extendSpaces postpones the deadlines of spaces. The lost commands may have extended one, or moved its results out.
-func (s *Machine) extendSpaces(t *Tx, now time.Time) {
-	until := now.Add(spaceReprieve).UnixNano()
+func (s *Machine) skipNumbers(t *Tx) {
+	c := &s.cluster.counters
+	c.NextInode = s.cluster.groups.leap(t, c.NextInode)
+	c.NextSession += sessionLeap
+	c.NextMember += MemberLeap
+}
+
+// spareSpaces keeps all spaces from expiring, and from being swept, for the reprieve.
+func (s *Machine) spareSpaces(t *Tx, now time.Time) {
+	until := now.Add(reprieve).UnixNano()
 	for _, name := range slices.Sorted(maps.Keys(s.jobs.byName)) {
-		if x := s.jobs.find(name); x.GetUntil() > 0 && x.GetUntil() < until {
+		x := proto.CloneOf(s.jobs.find(name))
+		if s.cluster.has(placement.Version9) {
+			x.Spared = until
+			s.jobs.putJob(t, x)
+		}
+		if x.GetUntil() > 0 && x.GetUntil() < until {
 			op := &metapb.ExtendJob{Name: name, Until: until, Force: x.GetForce()}
 			s.Apply(t, t.index, &metapb.Command{Time: now.UnixNano(), Op: &metapb.Command_ExtendJob{ExtendJob: op}})
 		}
@@ -62,10 +79,14 @@ func (s *Machine) extendSpaces(t *Tx, now time.Time) {
 }
 
 // AdoptMap replaces the map of a stopped replica by a newer one. If the cluster was upgraded meanwhile, it repeats
-// that, since an older version cannot hold all of the map, such as its forfeits. Leap must follow.
-func (s *Machine) AdoptMap(t *Tx, index uint64, choose func(own *placement.Map) *placement.Map) {
+// that, since an older version cannot hold all of the map, such as its forfeits. It also repeats the leaps of the
+// recoveries that the state has missed, whose objects the targets still have. Leap must follow.
+func (s *Machine) AdoptMap(t *Tx, index uint64, choose func(own *placement.Map) (_ *placement.Map, missed int)) {
 	own, c := s.cluster.cmap, &s.cluster.counters
-	m := choose(own)
+	m, missed := choose(own)
+	for range missed {
+		s.skipNumbers(t)
+	}
 	if m.Version > own.Version {
 		s.Apply(t, index, &metapb.Command{Op: &metapb.Command_RaiseVersion{RaiseVersion: &metapb.RaiseVersion{
 			Version: uint32(m.Version), MapEpoch: uint32(own.Epoch), NextSession: c.NextSession, NextMember: c.NextMember,

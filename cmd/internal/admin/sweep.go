@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"rfs/internal/base/textfile"
 	"rfs/node"
@@ -36,9 +37,16 @@ func Sweepable(ctx context.Context, cl *node.Cluster, from string, stdin io.Read
 	if err != nil {
 		return nil, err
 	}
+	return abandoned(all, living, force), nil
+}
+
+func abandoned(all []attr.JobSpace, living map[string]bool, force bool) []attr.JobSpace {
 	gone := []attr.JobSpace{}
 	for i := range all {
 		j := &all[i]
+		if j.Spared != nil && time.Now().Before(*j.Spared) {
+			continue
+		}
 		numbered := j.Name[0] >= '0' && j.Name[0] <= '9'
 		name := withoutServer(j.Name)
 		array, _, _ := strings.Cut(name, "_")
@@ -46,7 +54,7 @@ func Sweepable(ctx context.Context, cl *node.Cluster, from string, stdin io.Read
 			gone = append(gone, *j)
 		}
 	}
-	return gone, nil
+	return gone
 }
 
 // maxJobList limits the bytes of a list of jobs.

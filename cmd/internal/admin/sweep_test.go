@@ -6,10 +6,22 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"rfs/internal/base/textfile"
 	"rfs/ondemand"
+	"rfs/raftmeta/attr"
 )
+
+func TestSweepSparesRecoveredSpaces(t *testing.T) {
+	all := []attr.JobSpace{
+		{Name: "1", State: attr.JobActive, Spared: new(time.Now().Add(time.Hour))},
+		{Name: "2", State: attr.JobActive, Spared: new(time.Now().Add(-time.Hour))},
+	}
+	if gone := abandoned(all, nil, true); len(gone) != 1 || gone[0].Name != "2" {
+		t.Errorf("it ends %+v", gone)
+	}
+}
 
 func TestSweepIgnoresPreferencesForSqueue(t *testing.T) {
 	dir := t.TempDir()

@@ -190,7 +190,7 @@ func ShowTrash(w io.Writer, rules *metapb.SubtreeReply) {
 
 func showPause(w io.Writer, rules *metapb.SubtreeReply) {
 	if rules.GetPaused() > 0 {
-		fmt.Fprintf(w, "Nothing goes by its age for %s: the cluster was down, or its clock has jumped. `rfs purge set` ends the pause.\n", Days(rules.GetPaused()))
+		fmt.Fprintf(w, "Nothing goes by its age for %s: the cluster was down or recovered, or its clock has jumped. `rfs purge set` ends the pause.\n", Days(rules.GetPaused()))
 	}
 }
 

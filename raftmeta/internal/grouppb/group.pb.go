@@ -920,7 +920,7 @@ type Self struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Number        uint32                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	Blocks        []uint32               `protobuf:"varint,2,rep,packed,name=blocks,proto3" json:"blocks,omitempty"`
-	Recoveries    uint32                 `protobuf:"varint,3,opt,name=recoveries,proto3" json:"recoveries,omitempty"` // how often it has gone on from an older state
+	Recoveries    uint32                 `protobuf:"varint,3,opt,name=recoveries,proto3" json:"recoveries,omitempty"` // rises whenever it goes on from an older state
 	Serves        bool                   `protobuf:"varint,4,opt,name=serves,proto3" json:"serves,omitempty"`         // it has followed the first group since its start or its last recovery
 	Closed        bool                   `protobuf:"varint,5,opt,name=closed,proto3" json:"closed,omitempty"`
 	OwnersLimited uint64                 `protobuf:"varint,6,opt,name=owners_limited,json=ownersLimited,proto3" json:"owners_limited,omitempty"` // of the first group, when the limits of users and groups were copied
