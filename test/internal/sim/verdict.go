@@ -246,7 +246,7 @@ func (h *hunt) isExpected(f *fsck.Finding) bool {
 	if h.undone != nil && (strings.HasPrefix(f.Path, h.undone.path+"/") || strings.HasSuffix(f.Path, ".o")) {
 		return true
 	}
-	if f.Kind == fsck.Orphan && h.putBack { // the image has files that were removed since
+	if f.Kind == fsck.Orphan && (h.putBack || h.undone != nil) { // of files that the image has, or that the backup lacks
 		return true
 	}
 	if _, is := h.crew.refused.Load(refusedBlock{f.Inode, (f.Want - 1) / rfs.BlockSize}); is && f.Kind == fsck.WrongSize {

@@ -24,7 +24,7 @@ use() {
 	is "$(find "$LOCAL" -name '*.part-*')" ""
 	rfs rm -r "/jobs/$job/in"
 	json in job stage-in "$job" "$LOCAL/source" again
-	[ "$(field in cloned_bytes)" -gt $((300 << 10)) ]
+	$RESTORED || [ "$(field in cloned_bytes)" -gt $((300 << 10)) ] # a restore empties the stock
 	rfs diff "$LOCAL/source" ":/jobs/$job/again"
 	rfs job end "$job"
 }

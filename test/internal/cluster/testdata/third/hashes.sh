@@ -13,7 +13,7 @@ store() {
 is_recorded() { json hash hash tree && [ "$(field hash bytes_read)" = 0 ]; }
 
 use() {
-	is_recorded
+	if $RESTORED; then eventually is_recorded; else is_recorded; fi # a restore voids the hashes
 	json local hash "$LOCAL/tree"
 	is "$(field hash hash)" "$(cat "$LOCAL/hash")"
 	is "$(field local hash)" "$(cat "$LOCAL/hash")"
