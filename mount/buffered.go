@@ -51,7 +51,7 @@ const slowWrite, lockedDrop = 10 * time.Millisecond, 50 * time.Millisecond
 func newBufferedWrite(ino rfs.InodeID, off int64, n int) *bufferedWrite {
 	size := int64(unix.Getpagesize())
 	first, end := off&^(size-1), off+int64(n)
-	last := pageSpan{ino, (end - 1) &^ (size - 1), size}
+	last := pageSpan{ino, off, int64(n)}.lastPage()
 	if off <= last.off && end%size == 0 {
 		last = pageSpan{ino, end, 0}
 	}

@@ -39,6 +39,7 @@ type file struct {
 	toldSize      atomic.Int64  // the size at that time; LastShrink can change before the size does
 	doubtsSize    atomic.Bool   // a truncation just before the open may not have reached the kernel
 	direct        bool          // it was opened with FOPEN_DIRECT_IO
+	syncs         bool          // it was opened with O_SYNC or O_DSYNC
 	noFlush       bool          // it was opened with FOPEN_NOFLUSH
 	oldAtime      atomic.Bool   // reads bypassed FUSE, so the kernel's cached access time is stale
 	mapped        atomic.Bool   // pages were read through it for a writable mapping
@@ -84,7 +85,7 @@ func (fs *fileSystem) opened(c *call, f *file, unprivileged bool, flags uint32, 
 		f.noIDs.Store(now)
 	}
 	version, _ := f.Versions()
-	f.access, f.session = flags&unix.O_ACCMODE, fs.c.Session()
+	f.access, f.syncs, f.session = flags&unix.O_ACCMODE, flags&unix.O_DSYNC != 0, fs.c.Session()
 	f.noteTold(f.LastShrink(), f.Size())
 	f.doubtsSize.Store(flags&unix.O_TRUNC == 0 && fs.sizes.mayBeLonger(f.Inode(), f.Size()))
 	keep := fs.kept.open(f.Inode(), f, version, f.Content())
@@ -229,6 +230,11 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 		} else {
 			c.bytes, err = write(c, f, in, data)
 		}
+		if c.bytes > 0 && f.owesSync(in) {
+			if failed := f.Sync(c); failed != nil {
+				c.bytes, err = 0, failed
+			}
+		}
 		if c.bytes < len(data) {
 			f.noteFailure(in.Flags)
 			f.kept.leases.end() // some of the bytes may have landed
@@ -239,6 +245,11 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 		return err
 	})
 	return n, st
+}
+
+// owesSync reports whether a WRITE has RWF_DSYNC or RWF_SYNC. The kernel sends an FSYNC only after a buffered one.
+func (f *file) owesSync(in *fuse.WriteIn) bool {
+	return in.Flags&unix.O_DSYNC != 0 && !f.syncs && in.WriteFlags&fuse.WRITE_CACHE == 0 && !f.isBuffered(in)
 }
 
 func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {

@@ -8,12 +8,14 @@ import (
 	"math/rand/v2"
 	"os"
 	"runtime"
+	"strings"
 	"sync"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
 	"rfs/internal/base/testseed"
+	"rfs/mount/mounttest"
 )
 
 // random returns n bytes of a seed.
@@ -289,6 +291,32 @@ func TestSyncs(t *testing.T) {
 	dir := open(t, d, unix.O_RDONLY|unix.O_DIRECTORY)
 	check(t, unix.Fsync(dir))
 	check(t, unix.Syncfs(dir))
+}
+
+// The kernel sends no FSYNC after a direct write with these flags.
+func TestSyncFlagsOfASingleWrite(t *testing.T) {
+	s, d := mounttest.Shared(t)
+	fd := open(t, create(t, d+"/sync-flags"), unix.O_WRONLY)
+	defer os.Remove(d + "/sync-flags")
+	syncs := func() (n float64) {
+		for name, v := range measure(t, s) {
+			if strings.HasPrefix(name, `rfs_requests_total{op="sync",side="client"`) {
+				n += v
+			}
+		}
+		return n
+	}
+	const writes = 20 // more than the leader's own SYNCs could explain
+	for _, flag := range []int{unix.RWF_DSYNC, unix.RWF_SYNC} {
+		before := syncs()
+		for i := range int64(writes) {
+			_, err := unix.Pwritev2(fd, [][]byte{{1}}, i, flag)
+			check(t, err)
+		}
+		if n := syncs() - before; n < writes {
+			t.Errorf("%d writes with the flag %#x cause %v SYNCs", writes, flag, n)
+		}
+	}
 }
 
 // A process sees the writes of another at once, through any handle.
