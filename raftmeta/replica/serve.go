@@ -299,12 +299,14 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, t *ticket, q *metapb.
 		if err != nil {
 			return metapb.Refuse(wire.StatusUnavailable, "%v", err)
 		}
+		othersFreeing := l.peers.Freeing()
+		l.keeper.Trash.SetOthersFreeing(othersFreeing)
 		if l.keeper.Heartbeat(ctx, op.Heartbeat) {
 			l.fence.wake(struct{}{})
 		}
 		rep := r.st.HeartbeatReply(op.Heartbeat, r.opts.TargetLease)
 		rep.Verdicts = verdicts
-		rep.Freeing = l.keeper.Trash.Freeing() || l.peers.Freeing()
+		rep.Freeing = l.keeper.Trash.Freeing() || othersFreeing
 		return &metapb.Response{Heartbeat: rep}
 	case *metapb.Query_Statfs:
 		rep := r.st.StatfsWith(l.keeper.Targets.Spaces())

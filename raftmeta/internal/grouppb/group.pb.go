@@ -1204,6 +1204,7 @@ type News struct {
 	Spaces        []*metapb.TargetReport `protobuf:"bytes,9,rep,name=spaces,proto3" json:"spaces,omitempty"`
 	Starved       uint64                 `protobuf:"varint,10,opt,name=starved,proto3" json:"starved,omitempty"`      // rises when a write waits for space
 	Absent        []uint32               `protobuf:"varint,24,rep,packed,name=absent,proto3" json:"absent,omitempty"` // the further groups that have not reported lately
+	Freeing       bool                   `protobuf:"varint,25,opt,name=freeing,proto3" json:"freeing,omitempty"`      // the trash of some group will give space back
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1313,6 +1314,13 @@ func (x *News) GetAbsent() []uint32 {
 		return x.Absent
 	}
 	return nil
+}
+
+func (x *News) GetFreeing() bool {
+	if x != nil {
+		return x.Freeing
+	}
+	return false
 }
 
 // Calls is a part of the first group's answer to a poll, if there are further groups.
@@ -3010,7 +3018,7 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\n" +
 	"stock_keep\x18\x14 \x01(\x03R\tstockKeep\x12*\n" +
 	"\x06bounds\x18\x18 \x01(\v2\x12.rfs.metapb.PolicyR\x06bounds\x12 \n" +
-	"\vunderstands\x18\x19 \x01(\rR\vunderstands\"\xe8\x02\n" +
+	"\vunderstands\x18\x19 \x01(\rR\vunderstands\"\x82\x03\n" +
 	"\x04News\x12\x1b\n" +
 	"\tmap_epoch\x18\x01 \x01(\rR\bmapEpoch\x12'\n" +
 	"\x05table\x18\x02 \x01(\v2\x11.rfs.groups.TableR\x05table\x12\x12\n" +
@@ -3023,7 +3031,8 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\x06spaces\x18\t \x03(\v2\x18.rfs.metapb.TargetReportR\x06spaces\x12\x18\n" +
 	"\astarved\x18\n" +
 	" \x01(\x04R\astarved\x12\x16\n" +
-	"\x06absent\x18\x18 \x03(\rR\x06absent\"D\n" +
+	"\x06absent\x18\x18 \x03(\rR\x06absent\x12\x18\n" +
+	"\afreeing\x18\x19 \x01(\bR\afreeing\"D\n" +
 	"\x05Calls\x12\x16\n" +
 	"\x06groups\x18\x01 \x03(\rR\x06groups\x12#\n" +
 	"\rtable_version\x18\x02 \x01(\x04R\ftableVersion\"\xe1\x02\n" +

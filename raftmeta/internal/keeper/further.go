@@ -53,6 +53,7 @@ type Hearsay struct {
 	FencedBelow uint32
 	Clock       uint64 // the highest in a tag that they have stored
 	Starved     uint64 // rises when a write waits for space
+	Freeing     bool   // the trash of some group will give space back
 	Spaces      []*metapb.TargetReport
 	Absent      []uint32 // the further groups that have not reported lately
 }
@@ -60,6 +61,7 @@ type Hearsay struct {
 // Hearsay returns what the first group's keeper knows, if asked for with the space of each target.
 func (k *Keeper) Hearsay(spaces bool) Hearsay {
 	h := Hearsay{FencedBelow: math.MaxUint32, Starved: k.Trash.starvings.Load()}
+	h.Freeing = k.Trash.anyFreeing()
 	m, ts := k.term.State.Map(), k.Targets
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -79,11 +81,16 @@ func (k *Keeper) Hearsay(spaces bool) Hearsay {
 // Hear gives a further group's keeper what the first one knows.
 func (k *Keeper) Hear(h Hearsay) {
 	k.term.noteTouch(h.Absent)
+	k.Trash.SetOthersFreeing(h.Freeing)
 	k.Sizes.stored.Raise(h.Clock)
 	for _, t := range h.Spaces {
 		k.Targets.Heard(attr.UUIDFrom(t.GetTarget()), t.GetCapacity(), t.GetUsed())
 	}
-	if k.Trash.starvings.Swap(h.Starved) != h.Starved && h.Starved != 0 {
+	isRecent := k.Trash.knowsSpace() // otherwise the writes may have waited long ago
+	if len(h.Spaces) > 0 {
+		k.Trash.heard.Store(new(time.Now()))
+	}
+	if k.Trash.starvings.Swap(h.Starved) != h.Starved && h.Starved != 0 && isRecent {
 		k.Trash.starved.Store(true)
 		k.Wake()
 	}

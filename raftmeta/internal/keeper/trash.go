@@ -31,6 +31,9 @@ type Trash struct {
 	starved atomic.Bool // a write waits for space
 	// starvings counts the heartbeats that have said so.
 	starvings atomic.Uint64
+
+	othersFreeing atomic.Bool
+	heard         atomic.Pointer[time.Time] // when a further group has last heard of the targets' space
 }
 
 const (
@@ -42,6 +45,17 @@ const (
 
 // Freeing reports whether the trash will give space back.
 func (tr *Trash) Freeing() bool { return tr.State.InTrash().Files > 0 || tr.freeing.Load() }
+
+// SetOthersFreeing says whether the trash of another Raft group will do so.
+func (tr *Trash) SetOthersFreeing(is bool) { tr.othersFreeing.Store(is) }
+
+func (tr *Trash) anyFreeing() bool { return tr.Freeing() || tr.othersFreeing.Load() }
+
+// knowsSpace reports whether the figures of the targets are recent. Old ones are no reason to free anything.
+func (tr *Trash) knowsSpace() bool {
+	at := tr.heard.Load()
+	return tr.isFirst() || at != nil && time.Since(*at) <= max(touchGap, tr.TargetLease)
+}
 
 func (tr *Trash) heartbeat(h *metapb.Heartbeat) (news bool) {
 	if !slices.ContainsFunc(h.GetTargets(), (*metapb.TargetReport).GetStarved) {
@@ -129,13 +143,16 @@ func (tr *Trash) space() (least float64, capacity int64) {
 			least, capacity = min(least, 1-float64(s.Used)/float64(s.Capacity)), capacity+s.Capacity
 		}
 	}
+	if !tr.knowsSpace() {
+		least = 1
+	}
 	return least, capacity
 }
 
 // cannotHelp reports whether space is short, and the trash has nothing to give up or does not keep pace.
 func (tr *Trash) cannotHelp() bool {
 	least, _ := tr.space()
-	return least < shortBelow/2 || (least < shortBelow || tr.Crowded()) && !tr.Freeing()
+	return least < shortBelow/2 || least < shortBelow && !tr.anyFreeing() || tr.Crowded() && !tr.Freeing()
 }
 
 // shortage returns how many bytes of files the trash has to give up.

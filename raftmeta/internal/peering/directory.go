@@ -65,6 +65,7 @@ func (p *Peers) serveReport(ctx context.Context, r *grouppb.Report) *metapb.Resp
 	said := p.Keeper.Hearsay(r.GetWantsSpaces())
 	news := p.view.NewsFor(r, said.FencedBelow)
 	news.Clock, news.Starved, news.Spaces, news.Absent = said.Clock, said.Starved, said.Spaces, p.absentGroups()
+	news.Freeing = said.Freeing
 	if table := p.view.Table(); table.GetVersion() != r.GetTableVersion() {
 		news.Table = table
 	}

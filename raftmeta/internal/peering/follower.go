@@ -158,7 +158,10 @@ func (f *follower) round() error {
 		return errRemoved
 	}
 	f.live.Store(new(news.GetLive()))
-	f.Keeper.Hear(keeper.Hearsay{Clock: news.GetClock(), Starved: news.GetStarved(), Spaces: news.GetSpaces(), Absent: news.GetAbsent()})
+	f.Keeper.Hear(keeper.Hearsay{
+		Clock: news.GetClock(), Starved: news.GetStarved(), Freeing: news.GetFreeing(),
+		Spaces: news.GetSpaces(), Absent: news.GetAbsent(),
+	})
 	entry := table.Find(f.Number)
 	if err := f.copyNews(ctx, r.GetSelf(), news, entry, len(sessions)); err != nil {
 		return err
