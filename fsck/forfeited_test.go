@@ -99,14 +99,15 @@ func testMoreDisksDieThanParityCovers(t *testing.T) {
 	}
 }
 
-func TestDoubtfulFilesHideNoLostOne(t *testing.T) {
+func TestDoubtfulFilesAndOrphansHideNoLostOne(t *testing.T) {
 	var c checker
 	for i := range rfs.InodeID(maxFindings + 1) {
 		c.report.add(&Finding{Kind: Doubtful, Inode: i})
+		c.report.add(&Finding{Kind: Orphan, Inode: i})
 	}
 	c.report.add(&Finding{Kind: Lost})
 	var r Result
-	if c.addTo(&r); r.More != 1 || r.Findings[len(r.Findings)-1].Kind != Lost {
+	if c.addTo(&r); r.More != 2 || r.Findings[len(r.Findings)-1].Kind != Lost {
 		t.Errorf("%d findings are not listed, and the last is %+v", r.More, r.Findings[len(r.Findings)-1])
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -32,6 +33,16 @@ const Quarantined Kind = "quarantined"
 const rescueBatch = 64
 
 var errUnordered = errors.New("it has other bytes there, which may be newer: nothing was changed")
+
+// Restorable reports whether a repair may still bring the finding's bytes back.
+func (f *Finding) Restorable() bool {
+	return f.Kind == Quarantined && !f.Repaired && f.Problem != errUnordered.Error()
+}
+
+const quarantineUnchecked = "its quarantine was not checked"
+
+// MayHideRestorable reports whether the check has left the target's quarantine out.
+func (u Unchecked) MayHideRestorable() bool { return strings.HasPrefix(u.Reason, quarantineUnchecked) }
 
 // A rescue checks a batch of quarantined stripes.
 type rescue struct {
@@ -72,7 +83,7 @@ func (c *checker) insist(ctx context.Context, id rfs.TargetID, work func() error
 			return true
 		}
 		if time.Since(began) > silence || !pause.For(ctx, 200*time.Millisecond) {
-			c.skip(id, fmt.Sprintf("its quarantine was not checked: %v", err))
+			c.skip(id, fmt.Sprintf("%s: %v", quarantineUnchecked, err))
 			return false
 		}
 		_ = c.refresh(ctx) // on failure, the retry uses the old map

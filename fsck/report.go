@@ -133,18 +133,21 @@ func stripes(n int) string {
 	return fmt.Sprintf("%d stripes", n)
 }
 
-// maxFindings limits the findings that a check lists. Further ones are only counted. Doubtful files have a limit of
-// their own, so that they hide no certain damage.
+// maxFindings limits the findings that a check lists. Further ones are only counted. Doubtful files and orphans have
+// limits of their own, so that they hide no certain damage.
 const maxFindings = 100_000
 
 // A tally counts findings.
-type tally struct{ doubtful, other int }
+type tally struct{ doubtful, orphans, other int }
 
 // admits counts a finding, and reports whether it may be listed.
 func (t *tally) admits(k Kind) bool {
 	n := &t.other
-	if k == Doubtful {
+	switch k {
+	case Doubtful:
 		n = &t.doubtful
+	case Orphan:
+		n = &t.orphans
 	}
 	*n++
 	return *n <= maxFindings

@@ -54,7 +54,7 @@ type savedRemains struct {
 
 // ofData reports whether damage of this kind is found in data, not in names.
 func (k Kind) ofData() bool {
-	return slices.Contains([]Kind{WrongSize, Orphan, Degraded, Lost, NoData}, k)
+	return slices.Contains([]Kind{WrongSize, Orphan, Degraded, Lost, NoData, Quarantined}, k)
 }
 
 // load reads the state file, if there is one.
@@ -86,12 +86,17 @@ func load(cfg *Config, cluster rfs.UUID) (s saved, _ error) {
 }
 
 // resume restores the interrupted check's findings about data, except those for files that have since been removed.
+// An orphan may have got an owner, if a newer backup was restored.
 func (c *checker) resume() {
 	s := &c.before
 	c.stripes.Store(s.Stripes)
 	c.report.more += s.More
 	for _, f := range s.Findings {
-		if f.Kind == Orphan || attr.IsSnapshot(f.Inode) || c.names.find(f.Inode) != nil {
+		holds := attr.IsSnapshot(f.Inode) || c.names.find(f.Inode) != nil
+		if f.Kind == Orphan {
+			holds = c.isDeleted(f.Inode)
+		}
+		if holds {
 			c.report.add(f)
 		}
 	}

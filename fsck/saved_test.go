@@ -88,3 +88,29 @@ func testInterruptedCheckGoesOn(t *testing.T) {
 		t.Errorf("in a directory that does not exist: %v", err)
 	}
 }
+
+// The interrupt came after the last part, and a pack that was an orphan then has files now.
+func TestAResumedCheckKeepsPacks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, "")
+		fs, end := c.connect()
+		c.fillBorder(fs, "/d", 0)
+		end()
+		fs, end = c.connect()
+		defer end()
+		a, err := fs.Walk(t.Context(), "/d/small2")
+		if a.Place.Pack == 0 {
+			t.Fatalf("the small file is in no pack: %v", err)
+		}
+		cfg, m := c.config(), fs.Map()
+		cfg.State, cfg.Repair = filepath.Join(t.TempDir(), "state"), true
+		earlier := checker{cfg: cfg}
+		earlier.cmap.Store(m)
+		earlier.report.add(&Finding{Kind: Orphan, Inode: a.Place.Pack, Targets: m.Pools[0].Slots[a.Place.Start].Members})
+		c.ok(earlier.save(^rfs.InodeID(0)))
+		if res, err := Run(t.Context(), cfg); err != nil || len(res.Findings) > 0 {
+			t.Errorf("found %+v: %v", res, err)
+		}
+		c.wantRead(fs, "/d/small2", 0, false)
+	})
+}

@@ -3,6 +3,7 @@ package fsck
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -48,8 +49,11 @@ func (r slotRef) find(m *placement.Map) (*placement.Pool, *placement.Slot) {
 // checkData compares the stripes in all slots with the inodes. Any slot may hold any file, so it lists all slots for
 // one range of inodes before it moves to the next range. Only that range has to be in memory.
 func (c *checker) checkData(ctx context.Context) error {
-	if c.before.Next == 0 { // first, so that restored stripes are not reported as lost
+	switch c.before.Next {
+	case 0: // first, so that restored stripes are not reported as lost
 		c.checkQuarantines(ctx)
+	case math.MaxUint64: // the interrupted check has done all parts
+		return nil
 	}
 	m := c.newest()
 	var refs []slotRef

@@ -64,11 +64,17 @@ func (r *FsckReport) AcceptLoss(ctx context.Context, cl *node.Cluster, stderr io
 		fmt.Fprintln(stderr, "the loss is not accepted, because the files of some metadata groups were not listed")
 		return nil
 	}
-	if slices.ContainsFunc(r.result.Findings, func(f fsck.Finding) bool {
-		return f.Kind == fsck.Quarantined && !f.Repaired && f.Problem == ""
-	}) { // only a forfeited slot takes overwrites and the stripes of sparse files back
-		fmt.Fprintln(stderr, "the loss is not accepted, because lost bytes can still be restored: add --repair")
+	// Only a forfeited slot takes overwrites and the stripes of sparse files back.
+	if i := slices.IndexFunc(r.result.Findings, func(f fsck.Finding) bool { return f.Restorable() }); i >= 0 {
+		remedy := cmp.Or(r.result.Findings[i].Problem, "add --repair")
+		fmt.Fprintln(stderr, "the loss is not accepted, because lost bytes can still be restored:", remedy)
 		return nil
+	}
+	for _, u := range r.result.Unchecked {
+		if cl.Meta.CachedMap().IsUp(u.Target) && u.MayHideRestorable() {
+			fmt.Fprintf(stderr, "the loss is not accepted until target %v can be checked: %s\n", u.Target, u.Reason)
+			return nil
+		}
 	}
 	if err := cl.Meta.AcceptLoss(ctx); err != nil {
 		return cli.WithCode(err, FsckIncomplete)

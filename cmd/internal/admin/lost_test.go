@@ -8,9 +8,11 @@ import (
 )
 
 func TestNoLossIsAcceptedThatARepairCanUndo(t *testing.T) {
-	r := FsckReport{result: &fsck.Result{Findings: []fsck.Finding{{Kind: fsck.Quarantined}}}}
-	var said strings.Builder
-	if err := r.AcceptLoss(t.Context(), nil, &said); err != nil || !strings.Contains(said.String(), "--repair") {
-		t.Errorf("%v: %s", err, &said)
+	for problem, remedy := range map[string]string{"": "--repair", "the file is being written": "being written"} {
+		r := FsckReport{result: &fsck.Result{Findings: []fsck.Finding{{Kind: fsck.Quarantined, Problem: problem}}}}
+		var said strings.Builder
+		if err := r.AcceptLoss(t.Context(), nil, &said); err != nil || !strings.Contains(said.String(), remedy) {
+			t.Errorf("%v: %s", err, &said)
+		}
 	}
 }
