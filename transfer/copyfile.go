@@ -246,6 +246,9 @@ func (f *fileCopy) fillMarked(ctx context.Context, s *stream, out access.File) (
 		if off, _ := strconv.ParseInt(string(all[partAttr]), 10, 64); off > 0 && off <= min(f.Want.Size, f.out.Size) {
 			f.counts.Resumed = off
 		}
+		if err := f.dropDoubtful(ctx, out); err != nil {
+			return err
+		}
 	}
 	for err = s.resume(ctx, s.in, f.counts.Resumed); err == nil && s.off < f.Want.Size; {
 		saved := s.off
@@ -257,6 +260,26 @@ func (f *fileCopy) fillMarked(ctx context.Context, s *stream, out access.File) (
 		return err
 	}
 	return s.trim(ctx, out, f.out.Size)
+}
+
+// dropDoubtful empties a part that has bytes in a forfeited slot. Writing them again would not end their doubt.
+func (f *fileCopy) dropDoubtful(ctx context.Context, out access.File) error {
+	if f.FS == nil || f.FS.Map().LastForfeit() == 0 {
+		return nil
+	}
+	part, err := f.open(ctx, f.To, f.part, &f.out)
+	if err != nil {
+		return err
+	}
+	defer part.close()
+	if _, err := sumOf(ctx, part, f.out.Size); err == nil || ctx.Err() != nil {
+		return ctx.Err()
+	}
+	f.counts.Resumed, f.out.Size = 0, 0
+	if err := f.note(ctx, partAttr, nil); err != nil {
+		return err
+	}
+	return out.Truncate(ctx, 0)
 }
 
 // save syncs the part file and records its length. It works even after an interrupt, so that the next attempt can

@@ -37,12 +37,15 @@ type site struct {
 	fs   *client.FS
 	meta *session.Client
 	key  *access.Cluster
+	dev  *node.DevCluster
 }
 
-func withSite(t *testing.T, test func(s *site)) {
+func withSite(t *testing.T, test func(s *site)) { withTargets(t, 3, test) }
+
+func withTargets(t *testing.T, targets int, test func(s *site)) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, s := context.Background(), &site{T: t}
-		options := node.DevOptions{Replicas: 1, Groups: 3, Targets: 3, Scheme: "ec:2+1", Slots: 4, Unit: 64 << 10, Cell: 16 << 10}
+		options := node.DevOptions{Replicas: 1, Groups: 3, Targets: targets, Scheme: "ec:2+1", Slots: 4, Unit: 64 << 10, Cell: 16 << 10}
 		dev, err := node.Dev(config.WithSockets(ctx, simnet.Steady()), options)
 		s.check(err)
 		defer func() { s.check(dev.Close()) }()
@@ -51,7 +54,7 @@ func withSite(t *testing.T, test func(s *site)) {
 		s.fs, err = conn.Files(ctx)
 		s.check(err)
 		defer func() { s.check(errors.Join(s.fs.Close(ctx), conn.Close())) }()
-		s.meta, s.key = conn.Meta, access.NewCluster(s.fs, conn.Meta)
+		s.dev, s.meta, s.key = dev, conn.Meta, access.NewCluster(s.fs, conn.Meta)
 		test(s)
 	})
 }

@@ -54,7 +54,7 @@ func (c *clones) clone(t *Tx, id rfs.SessionID, op *metapb.Clone) *metapb.Respon
 	if src.Filled.Doubt { // the true size is unknown until a reader checks the targets
 		return metapb.Refused(wire.StatusUnsupported)
 	}
-	if t.damage.isDamaged(t, from, src) || t.damage.isDamaged(t, t.reader, n) {
+	if t.damage.mayBeDamaged(t, from, src) || t.damage.isDamaged(t, t.reader, n) {
 		return metapb.Refused(wire.StatusUnsupported)
 	}
 	length := min(op.GetLength(), src.Size-op.GetFrom())

@@ -143,11 +143,41 @@ func (dm *damage) suspect(t *Tx) {
 	}
 }
 
-// isDamaged reports whether a file has a mark or a doubt. It cannot be cloned then, since the clone would have neither.
+// isDamaged reports whether a file has a mark or a doubt.
 func (dm *damage) isDamaged(t *Tx, r reader, n *Inode) bool {
 	x, err := dm.assessor().damageOf(r, n)
 	t.fail(err)
 	return x != nil
+}
+
+// has is isDamaged for a query about a live file.
+func (dm *damage) has(ino uint64) (bool, error) {
+	a := dm.assessorNow()
+	if a.isCertain() && a.toll.marked == 0 {
+		return false, nil
+	}
+	v := dm.cluster.View()
+	defer v.Close()
+	r, n, err := v.file(ino, nil)
+	if n == nil || err != nil {
+		return false, err
+	}
+	x, err := a.damageOf(r, n)
+	return x != nil, err
+}
+
+// mayBeDamaged also holds for a file that the census has yet to probe. Such a file cannot be cloned, since the clone
+// would pass for intact.
+func (dm *damage) mayBeDamaged(t *Tx, r reader, n *Inode) bool {
+	return dm.isDamaged(t, r, n) || dm.toll.suspected > dm.toll.probed && dm.unsynced.lostSince(n, dm.toll.probed)
+}
+
+// distrustHash voids the hashes that may stem from lost bytes of a file.
+func (t *Tx) distrustHash(ino rfs.InodeID) {
+	if live := t.readAnyNode(ino); live != nil {
+		t.voidHash(ino)
+		t.voidAbove(live)
+	}
 }
 
 // file returns a regular file, also of a snapshot or the trash, and a reader for its extents. n is nil if there is
@@ -241,6 +271,7 @@ func (dm *damage) mark(t *Tx, x *metapb.Damage) {
 		return
 	}
 	h.mark, y.changed = m, t.index
+	t.distrustHash(n.Inode)
 	t.putHarm(r, n, h)
 	is, err := dm.assessor().damageOf(r, n)
 	if t.fail(err); n.Nlink > 0 && y.counterOf(is) != nil && y.counterOf(is) != y.counterOf(was) {
@@ -322,10 +353,7 @@ func (dm *damage) salvage(t *Tx, cmd *metapb.SubtreeCommand) *metapb.Response {
 	case dm.isDamaged(t, v.reader, n):
 		h, last := n.harm(), dm.assessor().forfeit
 		h.doubt, h.index, h.salvaged = doubt{since: last, seen: last}, 0, true
-		if live := t.readAnyNode(n.Inode); live != nil {
-			t.voidHash(live.Inode) // it may be that of the lost bytes
-			t.voidAbove(live)
-		}
+		t.distrustHash(n.Inode)
 		isTorn := n.Filled.Doubt
 		if isTorn { // the file would now end at its first lost stripe
 			n.Filled.DropUnsure()

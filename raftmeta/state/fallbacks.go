@@ -221,7 +221,8 @@ func (fb *fallbacks) inTheWay(t *Tx, ino rfs.InodeID) rfs.InodeID {
 }
 
 // fallBack gives the name of a damaged file back to the old one, unless the file has been written since index. If any
-// bytes of it are left, some may have been synced, so it stays under another name.
+// bytes of it are left, some may have been synced, so it stays under another name. After a forfeit all of it may have
+// been synced, so it keeps its name, and the old file gets the other one.
 func (fb *fallbacks) fallBack(t *Tx, x *metapb.Probed, index uint64) {
 	ns, ino := fb.names, rfs.InodeID(x.GetInode())
 	f := fb.of[ino]
@@ -234,10 +235,15 @@ func (fb *fallbacks) fallBack(t *Tx, x *metapb.Probed, index uint64) {
 		}
 		return
 	}
-	name := at.ent.name
-	aside := fmt.Appendf(nil, "%s.damaged-%d", name[:min(len(name), rfs.MaxName-32)], uint64(ino))
+	doubt, err := t.damage.assessor().doubtOf(t.reader, n)
+	t.fail(err)
+	name, moved, suffix, isGone := at.ent.name, n, "damaged", x.GetGone()
+	if doubt != nil {
+		moved, suffix, isGone = old, "old", false
+	}
+	aside := fmt.Appendf(nil, "%s.%s-%d", name[:min(len(name), rfs.MaxName-32)], suffix, uint64(moved.Inode))
 	to := t.findEntry(d.Inode, aside)
-	if n.ext.content > index || ns.grants.mayBeWritten(ino) || !x.GetGone() && (to.ent.typ != 0 || to.isFull()) {
+	if n.ext.content > index || ns.grants.mayBeWritten(ino) || !isGone && (to.ent.typ != 0 || to.isFull()) {
 		return
 	}
 	fb.remove(t, ino, old)
@@ -248,19 +254,21 @@ func (fb *fallbacks) fallBack(t *Tx, x *metapb.Probed, index uint64) {
 		old.Parent = 0
 	}
 	old.Ctime, old.replaced, old.ext.trashed = t.now, false, false
-	old.ext.writes.lost = true // a program that syncs the name means the new bytes
-	t.putEntry(d.Inode, at, name, old)
-	t.putNode(old)
-	ns.streams.note(t, unix.IN_MOVED_TO, d, name, old)
-	if x.GetGone() {
+	if moved == n {
+		old.ext.writes.lost = true // a program that syncs the name means the new bytes
+		t.putEntry(d.Inode, at, name, old)
+		t.putNode(old)
+		ns.streams.note(t, unix.IN_MOVED_TO, d, name, old)
+	}
+	if isGone {
 		ns.dropLink(t, n)
 		t.touchDir(d, 0)
 		return
 	}
-	t.putEntry(d.Inode, to, aside, n)
-	t.putNode(n)
+	t.putEntry(d.Inode, to, aside, moved)
+	t.putNode(moved)
 	t.touchDir(d, 1)
-	ns.streams.note(t, unix.IN_CREATE, d, aside, n)
+	ns.streams.note(t, unix.IN_CREATE, d, aside, moved)
 }
 
 // entryOf returns the entry that n got by the rename, or by a later one in the same directory.

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"fmt"
 	"reflect"
 	"slices"
 	"testing"
@@ -25,14 +26,16 @@ func (f *fs) replaceUnsynced() uint64 {
 }
 
 // loseWrites makes the map say that all slots have lost writes, some epochs later.
-func (f *fs) loseWrites(epochs rfs.Epoch) {
+func (f *fs) loseWrites(epochs rfs.Epoch) { f.lose(epochs, 0) }
+
+func (f *fs) lose(epochs, forfeitedAt rfs.Epoch) {
 	m := *f.s.Map()
 	m.Epoch, m.Pools = m.Epoch+epochs, slices.Clone(m.Pools)
 	m.Pools[0].Slots = slices.Clone(m.Pools[0].Slots)
 	for i := range m.Pools[0].Slots {
 		s := &m.Pools[0].Slots[i]
 		s.Epoch++
-		s.Lost.End = s.Epoch
+		s.Lost.End, s.ForfeitedAt = s.Epoch, forfeitedAt
 	}
 	f.index++
 	_, err := f.s.Update(f.index, 1, func(t *Tx) error { t.index = f.index; f.s.changeMap(t, &m); return nil })
@@ -89,6 +92,20 @@ func TestAReplacedFileStaysUntilTheNewOneIsDurable(t *testing.T) {
 	expect("after a restore", true, false)
 	f.tellFlushed(&metapb.Flushed{Index: f.index, Durable: []uint64{ino}})
 	expect("after a flush", false, false)
+}
+
+// The service does not hear of an fsync, so the new file may have been durable.
+func TestAForfeitRevertsNoRename(t *testing.T) {
+	f := newFS(t)
+	f.run("mkdir d")
+	f.run("touch d/f")
+	old := f.ino("d/f")
+	ino := f.replaceUnsynced()
+	f.lose(1, f.s.Map().Epoch+1)
+	f.tellFlushed(&metapb.Flushed{Index: f.index, Probed: []*metapb.Probed{{Inode: ino, Damaged: true, Gone: true}}})
+	if f.ino("d/f") != ino || f.ino(fmt.Sprint("d/f.old-", old)) != old {
+		t.Error("the name has the old bytes, or these are gone")
+	}
 }
 
 func TestAReplacedFileGoesAtOnceBeforeVersion9(t *testing.T) {

@@ -18,6 +18,7 @@ type hashLister struct {
 	visitor
 	isAdmin bool                 // the query has no caller
 	steady  map[rfs.InodeID]bool // directories and link groups that are not delegated for changes
+	damage  assessor
 }
 
 func (s *Machine) listHashes(v visitor, at *Inode, q *metapb.SubtreeQuery, budget int) (*metapb.Response, error) {
@@ -32,7 +33,7 @@ func (s *Machine) listHashes(v visitor, at *Inode, q *metapb.SubtreeQuery, budge
 		rest := &metapb.ListHashes{Below: left, Cookie: op.GetCookie(), Itself: op.GetItself()}
 		return &metapb.Response{Subtree: &metapb.SubtreeReply{Crossing: crossingTo(at, &metapb.SubtreeQuery{Op: &metapb.SubtreeQuery_ListHashes{ListHashes: rest}})}}, nil
 	}
-	l, page := hashLister{v, q.GetCaller() == nil, map[rfs.InodeID]bool{}}, &metapb.SubtreeReply{}
+	l, page := hashLister{v, q.GetCaller() == nil, map[rfs.InodeID]bool{}, s.damage.assessorNow()}, &metapb.SubtreeReply{}
 	add := func(n *Inode, name []byte, cookie uint64) (_ bool, err error) {
 		if no, err = l.delegated(n); no != nil || err != nil {
 			return false, err
@@ -135,6 +136,12 @@ func (l hashLister) hashed(n *Inode) (*metapb.Hashed, error) {
 	x := &metapb.Hashed{Inode: uint64(n.Inode), Mode: n.Mode, Size: n.Size, Target: []byte(n.target), Linked: n.IsLinked(),
 		Uid: n.UID, Gid: n.GID, Mtime: n.Mtime, Ctime: n.Ctime}
 	h, err := l.hash(n.Inode)
+	if err == nil && h.sum != nil && !l.damage.isCertain() { // a forfeit visits no file, so it has voided no hash
+		var doubt *metapb.Damage
+		if doubt, err = l.damage.doubtOf(l.reader, n); doubt != nil || n.IsDir() {
+			h = hash{}
+		}
+	}
 	readers := attr.CommonReaders(attr.ReadersOf(&n.Attr), h.readers)
 	switch {
 	case l.isAdmin:

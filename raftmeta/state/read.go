@@ -37,6 +37,10 @@ func (s *Machine) Read(id rfs.SessionID, q *metapb.Query) (*metapb.Response, err
 		return s.names.unsynced.getLoss(id, op.GetLoss)
 	case *metapb.Query_GetDoubt:
 		return s.damage.getDoubt(op.GetDoubt)
+	case *metapb.Query_GetLeaves: // those of a damaged file would spare the read that fails
+		if is, err := s.damage.has(op.GetLeaves.GetInode()); is || err != nil {
+			return &metapb.Response{}, err
+		}
 	case *metapb.Query_ListDamage:
 		return s.damage.list(op.ListDamage)
 	case *metapb.Query_ListOwners:

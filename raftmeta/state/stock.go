@@ -145,7 +145,7 @@ func (st *stock) cloneWanted(t *Tx, v visitor, dir *Inode, op *metapb.TakeStock)
 	}
 	return eachWanted(op.GetAll(), func(w *metapb.Wanted) (int, *metapb.Response) {
 		from, err := t.supplyFor(v.UID, dir.Layout.Pool, w)
-		if t.fail(err); from.Inode == nil || t.damage.isDamaged(t, t.reader, from.Inode) {
+		if t.fail(err); from.Inode == nil || t.damage.mayBeDamaged(t, t.reader, from.Inode) {
 			return 0, metapb.Refused(wire.StatusNotFound)
 		}
 		return len(from.extents), st.cloneOne(t, v, dir.Inode, w, from)
@@ -234,7 +234,7 @@ func (st *stock) add(t *Tx, v visitor, dir *Inode, op *metapb.AddStock) *metapb.
 // extents it has shared or dropped.
 func (st *stock) keepAnew(t *Tx, n *Inode, sum []byte) int {
 	from, ok, err := t.supplyOf(n)
-	ok = ok && !t.damage.isDamaged(t, t.reader, n)
+	ok = ok && !t.damage.mayBeDamaged(t, t.reader, n)
 	if t.fail(err); !ok {
 		return len(from.extents)
 	}

@@ -207,12 +207,10 @@ func (u *unsynced) noteDeadWriter(t *Tx, n *Inode) {
 	}
 }
 
-// noteClone passes the unsynced writes of src on to n, which now shares bytes of it, and a loss for which the census
-// has yet to probe src. The caller stores n.
+// noteClone passes the unsynced writes of src on to n, which now shares bytes of it. The caller stores n.
 func (u *unsynced) noteClone(t *Tx, n, src *Inode) {
-	toll := &t.damage.toll
-	if lost := toll.suspected > toll.probed && u.lostSince(src, toll.probed); lost || u.awaitsFlush(src) {
-		u.mark(t, n, lost)
+	if u.awaitsFlush(src) {
+		u.mark(t, n, false)
 	}
 }
 

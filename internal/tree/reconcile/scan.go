@@ -29,6 +29,9 @@ const coarseClock = 2 * time.Second
 
 var errUnmounted = errors.New("it was a mount point: mount it again. With --force its files count as removed")
 
+var errNoEdit = errors.New("it has other bytes although nobody has written it, as after a salvage or a restore: " +
+	"copy the other side's file over it, or touch it to send these bytes")
+
 // A Scan is the tree that Scanner.Scan has found on one side.
 type Scan struct {
 	root  *node
@@ -53,8 +56,7 @@ func (sc *Scanner) dir(ctx context.Context, dir hashtree.Path, n, old *node, ste
 	var files []*hashtree.Entry
 	for i := range all {
 		e, was := &all[i], old.kid(all[i].Name)
-		if e.IsFile() && !e.Sum.Known() && !e.Writers && !sc.Tree.Records && was != nil && was.IsFile() && was.Sum.Known() && was.Ctime < steady &&
-			was.Inode == e.Inode && was.Size == e.Size && was.Mtime == e.Mtime && was.Ctime == e.Ctime {
+		if !e.Sum.Known() && !sc.Tree.Records && isUntouched(e, was, steady) {
 			e.Sum = was.Sum
 		} else if !IsPart(e.Name) {
 			files = append(files, e)
@@ -86,12 +88,20 @@ func (sc *Scanner) dir(ctx context.Context, dir hashtree.Path, n, old *node, ste
 	return err
 }
 
+// isUntouched reports whether the attributes of a file say that no program has changed it since it was hashed.
+func isUntouched(e *hashtree.Entry, was *node, steady int64) bool {
+	return e.IsFile() && !e.Writers && was != nil && was.IsFile() && was.Sum.Known() && was.Ctime < steady &&
+		was.Inode == e.Inode && was.Size == e.Size && was.Mtime == e.Mtime && was.Ctime == e.Ctime
+}
+
 // name returns the node for an entry, or nil. For a directory, it also stores the hash in e.
 func (sc *Scanner) name(ctx context.Context, at hashtree.Path, e *hashtree.Entry, old *node, steady int64) *node {
 	n := &node{Entry: *e}
 	switch {
 	case old != nil && old.Mounted && !e.Mounted && !sc.Unmounted:
 		e.Err = errUnmounted
+	case isUntouched(e, old, steady) && e.Sum.Known() && e.Sum != old.Sum:
+		e.Err = errNoEdit
 	case !e.IsDir() || IsPart(e.Name):
 	case old != nil && old.IsDir() && e.Sum.Known() && e.Sum == old.Sum && e.Attrs.Same(old.Attrs, true):
 		n.kids = old.kids

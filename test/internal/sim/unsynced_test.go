@@ -91,7 +91,7 @@ func TestSyncFilesFailsLongAfterALoss(t *testing.T) {
 }
 
 // The leader has not probed the source yet.
-func TestFsyncFailsForACloneOfLostWrites(t *testing.T) {
+func TestNoCloneOfLostWrites(t *testing.T) {
 	tell(t, func(s *story) {
 		a, b := s.actor("a"), s.actor("b")
 		a.put("f", letters(2*stripeSize))
@@ -100,8 +100,9 @@ func TestFsyncFailsForACloneOfLostWrites(t *testing.T) {
 		s.crashTargets()
 		clone := b.open("clone", client.OpenWrite)
 		_, err := b.open("f", client.OpenRead).CloneRange(s.ctx, 0, clone, 0, 2*stripeSize)
-		s.must(err)
-		s.syncFailsOnce(clone)
+		if !errors.Is(err, rfs.ErrUnsupported) {
+			t.Errorf("a clone, whose fsync would succeed: %v", err)
+		}
 	})
 }
 
