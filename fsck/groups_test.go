@@ -217,9 +217,9 @@ func TestGroupsGoOnFromABackup(t *testing.T) {
 		groups []uint32
 		found  []string
 	}{
-		{"all", []uint32{0, 1, 2}, nil},
+		{"all", []uint32{0, 1, 2}, []string{"orphan", "orphan"}},
 		{"the parent's", []uint32{0}, []string{"no-name"}},
-		{"the directory's", []uint32{2}, []string{"no-inode /late"}},
+		{"the directory's", []uint32{2}, []string{"no-inode /late", "orphan", "orphan"}},
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			withGroups(t, func(t *testing.T, c *cluster) {

@@ -13,6 +13,7 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/fsck"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -104,7 +105,7 @@ func (b *build) check() {
 	defer cancel()
 	metatest.OK(b.t, b.WaitSynced(ctx))
 	x := newTenant(b.t, b.DevCluster)
-	x.used() // strays and lost numbers are deleted
+	x.used() // strays are deleted
 	for path, f := range b.want {
 		x.hasBytes(path, f.bytes)
 	}
@@ -237,7 +238,11 @@ func testRestoreKeepsSnapshotsAndClones(t *testing.T) {
 	})
 	x = newTenant(t, d)
 	top.Service = x.cluster.Meta
-	time.Sleep(2 * time.Minute) // the cleaner deletes the objects that came after the backup
+	n := d.Admin().Network
+	res, err := fsck.Run(ctx, fsck.Config{Meta: d.Admin().Meta, Transport: n.Transport, Arena: n.Arena, Repair: true})
+	if x.ok(err); len(res.Findings) != 1 || res.Left() > 0 {
+		t.Errorf("one object came after the backup, and the repair finds %+v", res)
+	}
 	first, second := tree{"source": {bytes: old}, "gone": {bytes: old[1:]}}, tree{"source": {bytes: old}, "clone": {bytes: changed}}
 	x.sameTree("/a", second)
 	_, err = top.CreateSnapshot(ctx, "second")

@@ -179,7 +179,7 @@ func showRecovered(w io.Writer, recs []replica.Recovery) {
 		fmt.Fprintf(w, "next: start rfsd on this host; remove %s on the hosts of the other replicas, start rfsd there, and run \"rfs meta add --group %d HOST:PORT\" for each; then run \"rfs fsck\"\n",
 			replica.StoreDir("meta.dir", group), group)
 	default:
-		fmt.Fprintln(w, `next: start rfsd on this host; empty meta.dir on the hosts of the other replicas, except for folders group-N, start rfsd there, and run "rfs meta add HOST:PORT" for each`)
+		fmt.Fprintln(w, `next: start rfsd on this host; empty meta.dir on the hosts of the other replicas, except for folders group-N, start rfsd there, and run "rfs meta add HOST:PORT" for each; then run "rfs fsck"`)
 	}
 }
 
@@ -209,7 +209,7 @@ func confirm(in io.Reader, out io.Writer, recs []replica.Recovery, dir string) b
 			nameOf(rec), rec.Replica, replica.StoreDir(dir, rec.Group), momentOf(rec), rec.Inodes, strings.Join(members, ", "))
 	}
 	fmt.Fprintf(out, "The cluster will trust this host's clock, which says %s.\n", time.Now().Format(time.RFC3339))
-	fmt.Fprint(out, `All changes after the last command are lost for good, with the contents of files that were created since.
+	fmt.Fprint(out, `All changes after the last command are lost, with the files that were created since.
 The other replicas can never be used again. Type "yes" to continue with this one alone: `)
 	answer, _ := bufio.NewReader(io.LimitReader(in, 1<<10)).ReadString('\n')
 	return strings.EqualFold(strings.TrimSpace(answer), "yes")

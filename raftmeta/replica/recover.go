@@ -59,10 +59,10 @@ func OpenSurvivor(dir string, fs vfs.FS, log *slog.Logger) (*Survivor, error) {
 	return newSurvivor(dir, fs, log, lostNumbers, group.OpenStopped)
 }
 
-// Restore makes a store in dir, which must be empty, from a backup. The replica gets an id that no replica had.
+// Restore makes a store in dir, which must be empty, from a backup. The replica gets an id that no lost replica had.
 // Recover then makes it the only member.
 func Restore(dir string, fs vfs.FS, backup io.Reader, log *slog.Logger) (*Survivor, error) {
-	return newSurvivor(dir, fs, log, lostSince, func(cfg group.Config) (*group.Stopped, error) { return group.Restore(cfg, backup, state.MemberLeap) })
+	return newSurvivor(dir, fs, log, 0, func(cfg group.Config) (*group.Stopped, error) { return group.Restore(cfg, backup, state.MemberLeap) })
 }
 
 // RestoreGroups is Restore for the Raft groups of a backup for which want returns true. dir is the host's directory,
@@ -185,12 +185,9 @@ func (s *Survivor) adoptMap(t *state.Tx, index uint64, gaps []keptmap.Gap) error
 	return metapb.Error(wire.OpMeta, wire.Status(rep.GetStatus()), rep)
 }
 
-const (
-	// lostNumbers is how many inode numbers after the last known one are deleted from the targets: their names are
-	// lost. lostSince is the same for a backup, which is older.
-	lostNumbers = 1 << 16
-	lostSince   = 1 << 20
-)
+// lostNumbers is how many inode numbers after a survivor's last one are deleted from the targets: their names are
+// lost. A restore deletes none, since a newer backup may know them.
+const lostNumbers = 1 << 16
 
 // Recover makes the replica the only member of its cluster, at addr, in one atomic step. A replica that then runs on
 // the store leads at once, and others can be added to it. Call LearnMap first: otherwise the targets stay down if slots

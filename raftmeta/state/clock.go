@@ -1,8 +1,7 @@
 package state
 
 import (
-	"time"
-
+	"rfs/placement"
 	"rfs/raftmeta/codec"
 )
 
@@ -26,15 +25,13 @@ func (tr *trash) putClock(t *Tx, c clock) {
 	t.set(keyOf(t.half, kClock), encodeNumbers(c.last, c.owed))
 }
 
-// pause makes the pause last at least so long, if the clock has ever ticked.
-func (tr *trash) pause(t *Tx, long time.Duration) {
-	if tr.clock.last != 0 {
-		tr.putClock(t, clock{tr.clock.last, max(tr.clock.owed, int64(long))})
-	}
+// pause makes the pause last at least for the reprieve of a recovery.
+func (tr *trash) pause(t *Tx) {
+	tr.putClock(t, clock{tr.clock.last, max(tr.clock.owed, int64(reprieve))})
 }
 
 // startClock is called before a trash or rule is added. If none existed before, the clock has not been ticking, so
-// startClock resets it.
+// startClock resets it. What is left of a reprieve stays.
 func (tr *trash) startClock(t *Tx) {
 	for _, bin := range tr.bins {
 		if !hasEnded(bin) {
@@ -46,7 +43,12 @@ func (tr *trash) startClock(t *Tx) {
 		hasRules = true
 		return false, nil
 	}))
-	if !hasRules {
-		tr.putClock(t, clock{last: t.served})
+	if hasRules {
+		return
 	}
+	next := clock{last: t.served}
+	if tr.cluster.has(placement.Version9) {
+		next.owed = max(min(tr.clock.owed, int64(reprieve))-max(t.served-tr.clock.last, 0), 0)
+	}
+	tr.putClock(t, next)
 }

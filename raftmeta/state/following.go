@@ -70,6 +70,7 @@ func (s *Machine) follow(t *Tx, op *grouppb.Followed) *metapb.Response {
 		s.queue.followReturns(t, attr.UUIDFrom(c.GetTarget()), c.GetReturns())
 	}
 	if m != nil {
+		s.followLeap(t, m)
 		s.changeMap(t, m)
 	}
 	self := proto.CloneOf(s.cluster.groups.self)

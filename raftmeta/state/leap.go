@@ -25,8 +25,8 @@ const (
 	sessionLeap = 1 << 16
 	// MemberLeap is how many replicas may have been added since. If such a replica comes back, its ID is refused.
 	MemberLeap = 100
-	// reprieve is the time after a recovery in which nothing goes by its age. The lost commands may have extended
-	// a space, moved its results out, read an old file, or taken one out of the trash.
+	// reprieve is the time after a recovery in which spaces, trashes and purges wait. The lost commands may have
+	// extended a space, moved its results out, read an old file, or taken one out of the trash.
 	reprieve = 7 * 24 * time.Hour
 )
 
@@ -47,7 +47,11 @@ func (s *Machine) Leap(t *Tx, index, lost, clock uint64) {
 	s.cluster.seeClock(clock)
 	now := hlc.Time(clock)
 	s.spareSpaces(t, now)
-	s.trash.pause(t, reprieve)
+	s.catalog.restartGrace(t, now)
+	if s.trash.clock.last != 0 { // early versions have no such clock
+		s.trash.pause(t)
+	}
+	t.voidAllHashes()
 	if s.cluster.groups.self == nil {
 		s.recoverMap(t)
 	} else { // the first group then does that
@@ -75,6 +79,36 @@ func (s *Machine) spareSpaces(t *Tx, now time.Time) {
 			op := &metapb.ExtendJob{Name: name, Until: until, Force: x.GetForce()}
 			s.Apply(t, t.index, &metapb.Command{Time: now.UnixNano(), Op: &metapb.Command_ExtendJob{ExtendJob: op}})
 		}
+	}
+}
+
+// restartGrace gives the owners of spared snapshots their whole time again.
+func (c *catalog) restartGrace(t *Tx, now time.Time) {
+	for account, set := range c.sets {
+		for _, s := range set.GetAll() {
+			if s.GetSpared() != 0 {
+				s.Spared = max(s.GetSpared(), now.UnixNano())
+				c.touch(t, account)
+			}
+		}
+	}
+}
+
+// voidAllHashes also empties the stock. The targets may have other bytes than those that were hashed.
+func (t *Tx) voidAllHashes() {
+	t.fail(t.scan(keyOf(t.half, kHash), nil, func(k, _ []byte) (bool, error) {
+		t.voidHash(inoAt(k))
+		return true, nil
+	}))
+}
+
+// followLeap gives a further group the reprieve if the next map stems from a recovery. The group may inherit old
+// settings of the trash and the purge.
+func (s *Machine) followLeap(t *Tx, next *placement.Map) {
+	c := &s.cluster
+	if c.has(placement.Version9) && c.groups.self.GetServes() && next.Epoch >= c.cmap.Epoch+placement.EpochLeap {
+		s.trash.startClock(t)
+		s.trash.pause(t)
 	}
 }
 

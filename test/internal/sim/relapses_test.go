@@ -55,9 +55,6 @@ var relapses = map[bug][]insertion{
 	"freed-pack": {{"raftmeta/state/keptpacks.go", "func (t *Tx) keepForBackups(", "return"}},
 }
 
-// shortcut makes a restore delete fewer lost inode numbers. All of them would take 10 s and 3 GB.
-var shortcut = insertion{"raftmeta/replica/recover.go", "func newSurvivor(", "lost = min(lost, 1<<15)"}
-
 // An insertion adds code to a file of the product, below the one line that contains after.
 type insertion struct{ file, after, code string }
 
@@ -87,7 +84,7 @@ func addInsertions(t *testing.T, dir string, overlay map[string]string) {
 		}
 	}
 	sources := map[string]string{}
-	for _, in := range append(all, shortcut) {
+	for _, in := range all {
 		file, _ := filepath.Abs(filepath.Join("../../..", in.file))
 		if sources[file] == "" {
 			src, _ := os.ReadFile(file)

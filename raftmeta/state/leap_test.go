@@ -1,0 +1,49 @@
+package state
+
+import (
+	"testing"
+	"time"
+
+	"rfs"
+	"rfs/internal/base/hlc"
+	"rfs/placement"
+	"rfs/raftmeta/codec"
+	"rfs/raftmeta/internal/grouppb"
+	"rfs/raftmeta/metapb"
+	"rfs/raftmeta/metatest"
+	"rfs/transport/wire"
+)
+
+func (m *machine) offline(change func(t *Tx, index uint64)) {
+	index := m.s.Summary().Index
+	metatest.Must[Effects](m.t)(m.s.Update(index, 1, func(t *Tx) error { change(t, index); return nil }))
+}
+
+func TestARecoveryTrustsNoHashAndEndsNoGrace(t *testing.T) {
+	f, now := newFS(t), time.Unix(1e9, 0)
+	f.run("touch f")
+	root, spared := user{fs: f, dir: uint64(rfs.RootInode)}, &metapb.Snapshot{Spared: 1}
+	if f.hashAll(root.hashed(), true); root.hashed().GetSum() == nil {
+		t.Fatal("no hash is recorded")
+	}
+	f.offline(func(tx *Tx, index uint64) {
+		f.s.catalog.setOf(tx, rfs.RootInode).All = []*metapb.Snapshot{spared}
+		f.s.Leap(tx, index, 0, hlc.FromTime(now))
+	})
+	if n := f.countKeys(kHash); n != 0 || spared.GetSpared() != now.UnixNano() {
+		t.Errorf("%d hashes are left, and the snapshot is %v", n, spared)
+	}
+}
+
+func TestAFurtherGroupPausesAfterARecoveryOfTheFirst(t *testing.T) {
+	first, further, _, _ := twoGroups(t)
+	op := &grouppb.Followed{Map: codec.EncodeMap(placement.Recovered(first.s.Map()))}
+	further.want(further.do(0, (&grouppb.Command{Op: &grouppb.Command_Followed{Followed: op}}).Wrap()), wire.StatusOK)
+	further.offline(func(tx *Tx, _ uint64) { // its first rule arrives an hour later
+		tx.served = further.s.trash.clock.last + int64(time.Hour)
+		further.s.trash.startClock(tx)
+	})
+	if got := further.s.Upkeep().Paused; got != reprieve-time.Hour {
+		t.Errorf("it pauses for %v", got)
+	}
+}
