@@ -68,6 +68,9 @@ func newCrew(h *hunt) *crew {
 	if h.seed%4 == 0 { // these seeds have wrong clocks
 		rounds = append(rounds[:3], w.relay)
 	}
+	if h.hasWrongClocks() && 2*h.scheme.Width() <= targets { // a write can miss all targets of a truncation
+		rounds = append(rounds, w.relay, w.relay)
+	}
 	for i, r := range rounds {
 		w.busy.Add(1)
 		w.programs.Go(func() { w.repeat(working, r, h.rand(100+i)) })
