@@ -378,7 +378,9 @@ end
 
 -- keep_space renames the space to JOB~1 and the like, and returns that name. If an earlier call did so and was killed, it finds the name.
 local function keep_space(job_id)
-	local ok, out = ask("job", "end", "--keep", config.keep, "--", job_id)
+	local least = 3600 -- the space must outlast the pauses between its stagings
+	local keep = (seconds(tostring(config.keep)) or least) < least and least .. "s" or config.keep
+	local ok, out = ask("job", "end", "--keep", keep, "--", job_id)
 	if not ok then return nil, out end
 	local kept = ("\n" .. out):match("\n/jobs/(%S+):")
 	if kept then return kept end
@@ -390,6 +392,17 @@ local function keep_space(job_id)
 	end
 	if #names == 1 then return names[1] end
 	return nil, "job " .. job_id .. " has " .. #names .. " spaces with results: copy them by hand (rfs job ls)"
+end
+
+-- overlap reports whether one destination is another, or lies in it. One result may then replace another of its name.
+local function overlap(stagings)
+	local function folder(s) return ((s.destination .. "/"):gsub("/%.%f[/]", ""):gsub("/+", "/")) end
+	for i, a in ipairs(stagings) do
+		for j, b in ipairs(stagings) do
+			if i ~= j and folder(a):find(folder(b), 1, true) == 1 then return true end
+		end
+	end
+	return false
 end
 
 -- slurm_bb_data_out copies the results. The space is kept before, so that results which cannot be copied stay for the time config.keep,
@@ -406,7 +419,7 @@ function slurm_bb_data_out(job_id, job_script, uid, gid, job_info)
 		if not ok then errors[#errors + 1] = out end
 	end
 	if #errors > 0 then return failed("stage-out of job " .. job_id, table.concat(errors, "\n")) end
-	ask("job", "end", "--", space)
+	if not overlap(wants.stage_out) then ask("job", "end", "--", space) end
 	return slurm.SUCCESS
 end
 

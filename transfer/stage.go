@@ -98,6 +98,9 @@ func (s *Staging) Run(ctx context.Context) (r StageResult, err error) {
 	mine := c.share()
 	c.copier.planned(mine)
 	err = c.files(ctx, mine)
+	if err == nil && c.Shares > 1 && c.up == nil { // the share that seals cannot sync the names of this node
+		err = c.plan.FlushNames(ctx, mine)
+	}
 	if err == nil && (c.Shares > 1 || c.journaled) {
 		err = c.journal.end(s.Attempt)
 	}

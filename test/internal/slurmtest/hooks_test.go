@@ -246,6 +246,28 @@ func TestResultsThatWereNotCopiedStay(t *testing.T) {
 	s.wantCalls("rfs job end --keep 0s -- 7")
 }
 
+func TestResultsThatMayReplaceEachOtherStay(t *testing.T) {
+	for second, stays := range map[string]bool{"/out": true, "/./out//b/": true, "/out2": false} {
+		s := newSite(t)
+		s.write("job", "#RFS stage_out source=a destination=/out\n#RFS stage_out source=b destination="+second)
+		s.must(`data_out("7", "job")`)
+		want := []string{"rfs job end --keep 3d -- 7", "rfs job stage-out -- 7~1 a /out", "rfs job stage-out -- 7~1 b " + second}
+		if !stays {
+			want = append(want, "rfs job end -- 7~1")
+		}
+		s.wantCalls(want...)
+	}
+}
+
+func TestResultsOutlastAKeepOfZero(t *testing.T) {
+	s := newSite(t)
+	s.write("slurm.lua", `rfs.run_as_root = "" rfs.keep = "0s"`)
+	s.write("job", "#RFS stage_out source=a destination=/b")
+	s.program("rfs", `echo "/jobs/7~1: ends soon"`)
+	s.must(`data_out("7", "job")`)
+	s.wantCalls("rfs job end --keep 3600s -- 7", "rfs job stage-out -- 7~1 a /b", "rfs job end -- 7~1")
+}
+
 func TestAJobStartsUnlessItsSpaceIsGone(t *testing.T) {
 	s := newSite(t)
 	for code, want := range map[string]bool{"3": true, "4": false} {

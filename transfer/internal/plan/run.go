@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path"
 	"slices"
 	"syscall"
 	"time"
@@ -197,6 +198,22 @@ func (p *Plan) Seal(ctx context.Context, s *Step) (err error) {
 		}
 	}
 	return errors.Join(err, p.flush(ctx, s.To, s.Dst()))
+}
+
+// FlushNames makes the names of some steps durable. It passes over directories that could not be made.
+func (p *Plan) FlushNames(ctx context.Context, steps []*Step) error {
+	done := map[string]bool{}
+	for _, s := range steps {
+		dir := path.Dir(s.Dst())
+		if done[dir] {
+			continue
+		}
+		done[dir] = true
+		if err := p.flush(ctx, s.To, dir); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
+			return err
+		}
+	}
+	return nil
 }
 
 func (p *Plan) flush(ctx context.Context, in *Dir, dir string) error {
