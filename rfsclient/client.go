@@ -100,7 +100,11 @@ func (c *Client) Close() error {
 	c.files.Stop()
 	ctx, cancel := context.WithTimeout(context.Background(), c.cluster.Config.Timeout.Duration)
 	defer cancel()
-	err := errors.Join(c.first.Close(ctx), c.cluster.Close())
+	err := errors.Join(c.first.Close(ctx), c.files.Lost())
+	if err == nil && len(c.cluster.Meta.Unreported()) > 0 {
+		err = fmt.Errorf("the last changes may be lost: %w", rfs.ErrSessionLost)
+	}
+	err = errors.Join(err, c.cluster.Close())
 	c.first = nil
 	if err != nil {
 		return fmt.Errorf("rfsclient: close: %w", withErrno(err))

@@ -119,6 +119,7 @@ func TestOutage(t *testing.T) {
 type silencer struct {
 	transport.Transport
 	silent atomic.Bool
+	mute   atomic.Bool // no other request passes either
 }
 
 type silenced struct {
@@ -135,7 +136,7 @@ func (s *silencer) Dial(ctx context.Context, a transport.Addr) (transport.Conn, 
 }
 
 func (c *silenced) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
-	if op == wire.OpEvents && c.by.silent.Load() {
+	if op == wire.OpEvents && c.by.silent.Load() || c.by.mute.Load() {
 		return transport.Reply{}, transport.ErrBroken
 	}
 	return c.Conn.Call(ctx, op, hdr, src, dst)
@@ -150,8 +151,8 @@ func sessions(t *testing.T, dev *node.DevCluster) (ids []rfs.SessionID) {
 	return ids
 }
 
-func TestAClientOutlivesItsSession(t *testing.T) {
-	t.Parallel()
+// silenceable returns a client with a short lease.
+func silenceable(t *testing.T) (*node.DevCluster, *rfsclient.Client, *silencer) {
 	o := small()
 	o.SessionLease = 4 * time.Second
 	dev := newCluster(t, o)
@@ -163,6 +164,40 @@ func TestAClientOutlivesItsSession(t *testing.T) {
 	check(t, err)
 	c, err := rfsclient.OpenSession(conn)
 	check(t, err)
+	return dev, c, line
+}
+
+// expire sets a switch of a silencer until the only session has ended.
+func expire(t *testing.T, dev *node.DevCluster, by *atomic.Bool) {
+	by.Store(true)
+	defer by.Store(false)
+	first := sessions(t, dev)
+	isFirst := func(id rfs.SessionID) bool { return slices.Contains(first, id) }
+	for poll := time.Tick(20 * time.Millisecond); slices.ContainsFunc(sessions(t, dev), isFirst); {
+		<-poll
+	}
+}
+
+func TestCloseReportsLostNames(t *testing.T) {
+	t.Parallel()
+	dev, c, line := silenceable(t)
+	check(t, c.Mkdir("own", 0o755))
+	for _, name := range "abcdefgh" {
+		put(t, c, "own/"+string(name), "")
+	}
+	line.mute.Store(true)
+	made := make(chan error, 1)
+	go func() { made <- c.Mkdir("own/late", 0o755) }() // it waits if the directory is not delegated
+	expire(t, dev, &line.mute)
+	err := errors.Join(<-made, errOf(c.Stat("/")), c.Close())
+	if _, lost := connect(t, dev).Stat("own/late"); err == nil && lost != nil {
+		t.Errorf("no call has failed, and yet: %v", lost)
+	}
+}
+
+func TestAClientOutlivesItsSession(t *testing.T) {
+	t.Parallel()
+	dev, c, line := silenceable(t)
 	defer c.Close()
 
 	kept, removed := begin(t, c, "kept", "synced, "), begin(t, c, "removed", "x")
@@ -170,12 +205,7 @@ func TestAClientOutlivesItsSession(t *testing.T) {
 	check(t, errors.Join(err, kept.Sync(), removed.Sync(), c.Remove("removed"), root.Sync()))
 	check(t, errOf(kept.Write([]byte("unwritten, "))))
 
-	first := sessions(t, dev)[0]
-	line.silent.Store(true)
-	for poll := time.Tick(20 * time.Millisecond); slices.Contains(sessions(t, dev), first); {
-		<-poll
-	}
-	line.silent.Store(false)
+	expire(t, dev, &line.silent)
 
 	check(t, errors.Join(kept.Sync(), errOf(kept.Write([]byte("later"))), kept.Close(), c.Mkdir("new", 0o755)))
 	fails(t, "read of a removed file", errOf(removed.ReadAt(make([]byte, 1), 0)), syscall.EIO, rfs.ErrSessionLost)

@@ -60,6 +60,9 @@ func (fs *FS) afterLoss(heard uint64) error {
 	return lost("earlier changes of this client may be lost")
 }
 
+// Lost returns an error if an earlier session has lost changes, and no call has failed for that.
+func (fs *FS) Lost() error { return fs.afterLoss(fs.heard.Load()) }
+
 // Rename is client.FS.Rename. An exchange is never repeated, since that could undo it. Nor is a rename with a
 // whiteout, which could put the whiteout in the place of the file.
 func (fs *FS) Rename(ctx context.Context, dir rfs.InodeID, name string, newDir rfs.InodeID, newName string, flags attr.RenameFlags) error {
