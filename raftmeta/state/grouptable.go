@@ -163,6 +163,8 @@ func (c *cluster) noteReport(table *grouppb.Table, r *grouppb.Report) *metapb.Re
 		g.State = grouppb.Group_ACTIVE
 	case state == grouppb.Group_DRAINING && self.GetClosed() && r.GetTableVersion() == table.GetVersion():
 		g.State = grouppb.Group_CLOSED
+	case state == grouppb.Group_CLOSED && !self.GetClosed() && c.has(placement.Version9): // one of the two was restored
+		g.State = grouppb.Group_DRAINING
 	}
 	if needsUnused || r.GetWantsBlock() && len(self.GetBlocks()) == len(g.GetBlocks()) {
 		return c.lendBlock(table, g)

@@ -52,6 +52,7 @@ func (s *Machine) Leap(t *Tx, index, lost, clock uint64) {
 		s.trash.pause(t)
 	}
 	t.voidAllHashes()
+	s.intents.dropMakes(t)
 	if s.cluster.groups.self == nil {
 		s.recoverMap(t)
 	} else { // the first group then does that
@@ -90,6 +91,16 @@ func (c *catalog) restartGrace(t *Tx, now time.Time) {
 				s.Spared = max(s.GetSpared(), now.UnixNano())
 				c.touch(t, account)
 			}
+		}
+	}
+}
+
+// dropMakes forgets the borders that were being made. One whose client is gone would be removed again, with all the
+// files that it has got since. fsck puts such a directory into /lost+found.
+func (is *intents) dropMakes(t *Tx) {
+	for _, in := range is.all {
+		if in.GetMake() != nil {
+			is.drop(t, in)
 		}
 	}
 }

@@ -4,9 +4,12 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"rfs"
 	"rfs/internal/base/hlc"
 	"rfs/placement"
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/metapb"
@@ -45,5 +48,24 @@ func TestAFurtherGroupPausesAfterARecoveryOfTheFirst(t *testing.T) {
 	})
 	if got := further.s.Upkeep().Paused; got != reprieve-time.Hour {
 		t.Errorf("it pauses for %v", got)
+	}
+}
+
+func TestARecoveryForgetsUnfinishedBorders(t *testing.T) {
+	f, _, _, _ := twoGroups(t)
+	op := &metapb.Mknod{Parent: f.ino("d"), Name: []byte("c"), Mode: attr.TypeDir, Birth: &metapb.Birth{Group: new(uint32(1))}}
+	id := f.apply(&metapb.Command{Nonce: testNonce + 2, Seq: 1, Op: &metapb.Command_Mknod{Mknod: op}}).GetAwaits()
+	if f.offline(func(tx *Tx, index uint64) { f.s.Leap(tx, index, 0, 0) }); id == 0 || len(f.s.intents.all) > 0 {
+		t.Errorf("the intent was %d, and %v are left", id, f.s.intents.all)
+	}
+}
+
+// A closed group can be removed without a question.
+func TestARestoredTableHearsThatAGroupIsOpen(t *testing.T) {
+	first, further, _, _ := twoGroups(t)
+	table := proto.CloneOf(first.s.cluster.groups.table)
+	table.Find(1).State = grouppb.Group_CLOSED
+	if first.s.cluster.noteReport(table, groupView{further.s}.Report()); table.Find(1).GetState() != grouppb.Group_DRAINING {
+		t.Errorf("the table is %v", table)
 	}
 }

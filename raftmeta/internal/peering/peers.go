@@ -257,7 +257,12 @@ func (p *Peers) command(ctx context.Context, group uint32, cmd *grouppb.Command)
 	return s.Command(ctx, cmd.Wrap())
 }
 
-// stamp returns a stamp after all that this group has used before. A recovery skips numbers of members.
+// stamp returns a stamp after all that this group has used before. A recovery skips numbers of members, but a second
+// restore of a further group repeats them.
 func (p *Peers) stamp() *grouppb.Stamp {
-	return &grouppb.Stamp{From: p.Number, Era: p.State.Summary().Counters.NextMember, Term: p.Term, Count: p.stamps.Add(1)}
+	era := p.State.Summary().Counters.NextMember
+	if p.State.Version() >= placement.Version9 {
+		era |= uint64(p.view.Standing().Self.GetRecoveries()) << 32
+	}
+	return &grouppb.Stamp{From: p.Number, Era: era, Term: p.Term, Count: p.stamps.Add(1)}
 }
