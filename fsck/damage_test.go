@@ -306,3 +306,32 @@ func TestAStripeVanishesBetweenExtents(t *testing.T) {
 		}
 	})
 }
+
+func TestAReadersMarkReachesTheSharers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startSharing(t, "")
+		fs, end := c.connect()
+		defer end()
+		c.loseShards(c.was["source"].Inode, c.was["source"].Layout, 0, 4)
+		c.wantRead(fs, "/d/source", 0, true)
+		c.wantAlarm(true)
+		c.wantDamaged("d/clone", "d/source")
+	})
+}
+
+func TestAFurtherBadStripeEndsAnAcceptance(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startSharing(t, "")
+		_, err := c.Admin().Meta.OpenSession(t.Context(), "reader", attr.Events{})
+		c.ok(err)
+		report := func(off int64, alarms bool) {
+			x := &metapb.Damage{Inode: uint64(c.is["anew"].Inode), Cause: metapb.Damage_CORRUPT, From: off, To: off + 1}
+			c.ok(c.Admin().Meta.NoteDamage(t.Context(), x))
+			c.wantAlarm(alarms)
+		}
+		report(0, true)
+		c.ok(c.Admin().Meta.AcceptLoss(t.Context()))
+		report(1, false)
+		report(stripeSize, true)
+	})
+}

@@ -118,13 +118,14 @@ func (g *Group) name() string { return fmt.Sprint("group ", g.Number) }
 
 // leaderlessGroup reports a further group without a leader. A daemon knows only what its own replica has heard.
 func (p *Picture) leaderlessGroup(g *Group) []Problem {
-	if g.Leader() != nil || p.Own != nil && slices.ContainsFunc(g.Replicas, func(r attr.ReplicaStatus) bool { return r.Leader != 0 }) {
+	isOwnView := p.Own != nil && g.State == "" // a status page has asked all replicas
+	if g.Leader() != nil || isOwnView && slices.ContainsFunc(g.Replicas, func(r attr.ReplicaStatus) bool { return r.Leader != 0 }) {
 		return nil
 	}
 	x := Problem{Severity: Critical, Name: "group_no_leader", Subject: g.name(), Command: "rfs meta group ls", Stops: p.Own != nil,
 		Text:   fmt.Sprintf("no replica of metadata group %d leads, and its directories wait", g.Number),
 		Remedy: fmt.Sprintf("start a majority of its replicas, or repair the network between them; if they are lost for good, see `rfsd cluster recover --group %d`", g.Number)}
-	if p.Own != nil && len(g.Replicas) == 1 && !g.Replicas[0].TakesPart() {
+	if isOwnView && len(g.Replicas) == 1 && !g.Replicas[0].TakesPart() {
 		return nil // it has heard nothing
 	}
 	if len(g.Directories)+g.MoreDirectories > 0 {

@@ -66,9 +66,16 @@ func TestProblemsOfGroups(t *testing.T) {
 // A daemon may have replicas of further groups without being a member of the first.
 func TestAHostOfFurtherGroupsIsHealthy(t *testing.T) {
 	first, further := groupOf(0, "uninitialized"), groupOf(1, "follower")
-	further.Replicas[0].Leader = 2
+	further.State, further.Replicas[0].Leader = "", 2
 	p := Picture{Replicas: first.Replicas, Groups: []Group{further}, Own: &Daemon{Node: placement.Node{Addr: hostAt("a")}}}
 	if found := Find(&p); len(found) > 0 {
+		t.Errorf("problems: %v", found)
+	}
+}
+
+func TestThePageIsCriticalForASilentGroup(t *testing.T) {
+	p, g := Picture{Own: &Daemon{}}, groupOf(1, "down")
+	if found := p.leaderlessGroup(&g); len(found) != 1 || found[0].Severity != Critical {
 		t.Errorf("problems: %v", found)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/group"
 	"rfs/raftmeta/internal/groupstate"
+	"rfs/raftmeta/internal/keeper"
 	"rfs/raftmeta/metapb"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -79,10 +80,12 @@ func (r *Replica) status(ctx context.Context) *metapb.ReplicaStatus {
 		out.MapEpoch, out.Sessions = uint32(now.Map.Epoch), uint64(now.Sessions)
 		out.Inodes, out.PurgeQueue, out.Made = now.Counters.Inodes, now.Purges, now.Counters.Made
 	}
+	if out.GetRole() == "leader" { // also before it serves, so that an election ends no alarm
+		out.Census = keeper.Census(r.st)
+	}
 	if l := r.lead.Load(); l != nil {
 		out.HoldUps, out.Ways, out.Load = l.holdUps(r.st.SessionNames()), l.ways.sums(), l.peers.Load()
 		out.TargetWaits = fair.Report(l.keeper.Queues.Waits(time.Now()))
-		out.Census = l.keeper.Census()
 		out.EndingJobs = r.st.EndingJobs(l.clock.Now().Passed)
 		for _, a := range r.st.FullQuotas(0.9, maxFullQuotas) {
 			out.FullQuotas = append(out.FullQuotas, attr.AccountToPB(&a))

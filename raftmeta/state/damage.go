@@ -264,7 +264,10 @@ func (dm *damage) mark(t *Tx, x *metapb.Damage) {
 		m.cause, m.from, m.to = max(m.cause, h.cause), min(m.from, h.from), max(m.to, h.to)
 	}
 	// Absent bytes are no news in a file whose damage is known, but bad ones are.
-	if isKnown := h.salvaged || was.GetAccepted(); m.cause == h.cause || isKnown && m.cause != metapb.Damage_CORRUPT {
+	stripe, isKnown := n.Layout.StripeSize(), h.salvaged || was.GetAccepted()
+	isElsewhere := x.GetFrom()/stripe > (h.to-1)/stripe || (x.GetTo()-1)/stripe < h.from/stripe
+	isNews := x.GetCause() == metapb.Damage_CORRUPT && isElsewhere
+	if m.cause == h.cause && !isNews || isKnown && m.cause != metapb.Damage_CORRUPT {
 		m.index = h.index
 	}
 	if m == h.mark {

@@ -87,7 +87,7 @@ func (w *writes) decode(d *codec.Decoder) {
 }
 
 // forgetLoss is called when a loss has been reported, or the file has been emptied.
-func (w *writes) forgetLoss() { w.unsynced, w.lost = 0, false }
+func (w *writes) forgetLoss() { w.unsynced, w.lost, w.reported = 0, false, 0 }
 
 // outdatedFor returns the clock of the last change that a session did not make.
 func (w *writes) outdatedFor(id rfs.SessionID) uint64 {

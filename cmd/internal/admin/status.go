@@ -78,7 +78,10 @@ func AskStatus(ctx context.Context, c *node.Cluster) (s Status, err error) {
 	s = Status{Cluster: c.Identity.ID, Versions: attr.Versions{Behind: []attr.Participant{}}, Health: []string{}, Nodes: []NodeStatus{}, Targets: []TargetStatus{}, Pools: []poolStatus{}, Ways: []attr.Way{}}
 	p := health.Picture{Now: time.Now()}
 	defer func() {
-		s.Problems = health.Find(&p)
+		if s.Problems = health.Find(&p); err != nil && len(s.Problems) == 0 {
+			s.Problems = []health.Problem{{Severity: health.Warning, Name: "status_incomplete", Subject: "cluster",
+				Text: "the cluster has not answered all questions", Remedy: "ask again", Command: "rfs status"}}
+		}
 		for i := range s.Problems {
 			s.Health = append(s.Health, s.Problems[i].String())
 		}
