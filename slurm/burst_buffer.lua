@@ -376,11 +376,15 @@ function slurm_bb_post_run(job_id, job_script, uid, gid, job_info)
 	return slurm.SUCCESS
 end
 
+-- keep_time returns config.keep, but at least an hour: a space must outlast the pauses between its stagings.
+local function keep_time()
+	local least = 3600
+	return (seconds(tostring(config.keep)) or least) < least and least .. "s" or config.keep
+end
+
 -- keep_space renames the space to JOB~1 and the like, and returns that name. If an earlier call did so and was killed, it finds the name.
 local function keep_space(job_id)
-	local least = 3600 -- the space must outlast the pauses between its stagings
-	local keep = (seconds(tostring(config.keep)) or least) < least and least .. "s" or config.keep
-	local ok, out = ask("job", "end", "--keep", keep, "--", job_id)
+	local ok, out = ask("job", "end", "--keep", keep_time(), "--", job_id)
 	if not ok then return nil, out end
 	local kept = ("\n" .. out):match("\n/jobs/(%S+):")
 	if kept then return kept end
@@ -431,7 +435,7 @@ end
 function slurm_bb_job_teardown(job_id, job_script, hurry)
 	local wants = parse(job_script, nil, {work_dir = "/"}) -- the paths do not matter, and no version of Slurm gives job_info here
 	local results = hurry ~= "true" and (not wants or #wants.stage_out > 0)
-	local ok, out = ask("job", "end", "--keep", results and config.keep or "0s", "--", job_id)
+	local ok, out = ask("job", "end", "--keep", results and keep_time() or "0s", "--", job_id)
 	if not ok then return failed("teardown of job " .. job_id, out) end
 	return slurm.SUCCESS
 end
