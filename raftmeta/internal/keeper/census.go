@@ -30,8 +30,6 @@ const (
 	reviewEvery = time.Minute
 	// censusRest is the pause after a census, as a multiple of the time for which it has read the inodes.
 	censusRest = 20
-	// spreadStripes is how many stripes of a marked object are examined in other files.
-	spreadStripes = 16
 )
 
 // An inspector counts the damaged files for the alarm (state/damage.go). It marks those that a power cut or bad disks
@@ -41,7 +39,7 @@ type inspector struct {
 	reviewed time.Time
 	unprobed time.Time                // since when files wait for a probe
 	bad      map[rfs.InodeID][]uint32 // the stripes beyond repair whose files have been marked
-	spread   map[uint64]bool          // the marked files whose sharers have been examined
+	spread   map[markedRange]bool     // the marks whose sharers have been examined; false: that has failed
 }
 
 func (t *term) census() damaged.State { return t.State.Census().(damaged.State) }
@@ -71,7 +69,9 @@ func (c *inspector) pass() rest {
 	res, err := c.census().Take(c.ctx, bad)
 	took := time.Since(began)
 	if err == nil {
-		err = errors.Join(c.store(stored, res.Census), c.markSharers(res.Marked))
+		err = c.store(stored, res.Census)
+		scans, failed := c.markSharers(res.Marked, reviews)
+		took, err = took*time.Duration(1+scans), errors.Join(err, failed)
 		if probes {
 			err = errors.Join(err, c.probeSuspects(res))
 		}
@@ -98,41 +98,6 @@ func (c *inspector) store(old, now *metapb.Census) error {
 		return nil
 	}
 	return c.judge(&metapb.JudgeDamage{Census: now})
-}
-
-// markSharers examines the clones, snapshots and neighbours in a pack of the files that readers have marked. Otherwise
-// the alarm would end with that one file.
-func (c *inspector) markSharers(marks []*metapb.Damage) error {
-	bad, marked := map[rfs.InodeID][]uint32{}, map[uint64]bool{}
-	for _, x := range marks {
-		marked[x.GetInode()] = true
-		if c.spread[x.GetInode()] || x.GetCause() != metapb.Damage_CORRUPT && x.GetCause() != metapb.Damage_ABSENT {
-			continue
-		}
-		content, err := c.census().Content(x)
-		if err != nil {
-			return err
-		}
-		for _, e := range content.Extents {
-			for stripe := range e.Stripes(content.Layout) {
-				if len(bad[e.Object]) == spreadStripes {
-					break
-				}
-				bad[e.Object] = append(bad[e.Object], stripe)
-			}
-		}
-	}
-	if len(bad) > 0 {
-		res, err := c.census().Take(c.ctx, bad)
-		if err == nil {
-			err = c.examine(slices.DeleteFunc(res.Hit, func(x *metapb.Damage) bool { return marked[x.GetInode()] }), false)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	c.spread = marked
-	return nil
 }
 
 func (c *inspector) probeSuspects(res *damaged.Result) error {
