@@ -145,7 +145,7 @@ func (st *stock) cloneWanted(t *Tx, v visitor, dir *Inode, op *metapb.TakeStock)
 	}
 	return eachWanted(op.GetAll(), func(w *metapb.Wanted) (int, *metapb.Response) {
 		from, err := t.supplyFor(v.UID, dir.Layout.Pool, w)
-		if t.fail(err); from.Inode == nil || t.damage.mayBeDamaged(t, t.reader, from.Inode) {
+		if t.fail(err); from.Inode == nil || t.damage.isDamaged(t, t.reader, from.Inode) { // hashed bytes were synced
 			return 0, metapb.Refused(wire.StatusNotFound)
 		}
 		return len(from.extents), st.cloneOne(t, v, dir.Inode, w, from)
