@@ -468,6 +468,9 @@ func TestUpgradeAndRestore(t *testing.T) {
 			run(t, ".", "env", "RFS_BIN="+releases[release-1], script, "renew")
 			m, a, backup := start(t), &aged{t: t, files: map[string][]byte{}}, filepath.Join(t.TempDir(), "backup")
 			a.store("whole")
+			// Release 0.2 garbles an attribute that it sends later (upgrading-older.md). A flag prevents that.
+			mounttest.Check(t, a.lock.Sync())
+			mounttest.Check(t, unix.Setxattr(a.lock.Name(), "user.key", []byte("value"), unix.XATTR_REPLACE))
 			a.unlock()
 			m.do("kill", "client", "TERM")
 			run(t, ".", releases[release-1]+"/rfs", "meta", "backup", backup)
