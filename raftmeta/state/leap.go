@@ -1,12 +1,6 @@
 package state
 
 import (
-	"maps"
-	"slices"
-	"time"
-
-	"google.golang.org/protobuf/proto"
-
 	"rfs"
 	"rfs/internal/base/hlc"
 	"rfs/placement"
@@ -25,14 +19,11 @@ const (
 	sessionLeap = 1 << 16
 	// MemberLeap is how many replicas may have been added since. If such a replica comes back, its ID is refused.
 	MemberLeap = 100
-	// reprieve is the time after a recovery in which spaces, trashes and purges wait. The lost commands may have
-	// extended a space, moved its results out, read an old file, or taken one out of the trash.
-	reprieve = 7 * 24 * time.Hour
 )
 
 // Leap skips all numbers and epochs that the cluster may have handed out after the log entry index. lost is how many
 // of the skipped inode numbers it queues for the cleaner, which deletes any bytes written under them. clock is the
-// current time.
+// current time. It also keeps the old state from freeing, or vouching for, what may have changed since.
 func (s *Machine) Leap(t *Tx, index, lost, clock uint64) {
 	t.index = index
 	c := &s.cluster.counters
@@ -46,11 +37,7 @@ func (s *Machine) Leap(t *Tx, index, lost, clock uint64) {
 	s.skipNumbers(t)
 	s.cluster.seeClock(clock)
 	now := hlc.Time(clock)
-	s.spareSpaces(t, now)
-	s.catalog.restartGrace(t, now)
-	if s.trash.clock.last != 0 { // early versions have no such clock
-		s.trash.pause(t)
-	}
+	s.grantReprieve(t, now)
 	t.voidAllHashes()
 	s.intents.dropMakes(t)
 	if s.cluster.groups.self == nil {
@@ -65,34 +52,6 @@ func (s *Machine) skipNumbers(t *Tx) {
 	c.NextInode = s.cluster.groups.leap(t, c.NextInode)
 	c.NextSession += sessionLeap
 	c.NextMember += MemberLeap
-}
-
-// spareSpaces keeps all spaces from expiring, and from being swept, for the reprieve.
-func (s *Machine) spareSpaces(t *Tx, now time.Time) {
-	until := now.Add(reprieve).UnixNano()
-	for _, name := range slices.Sorted(maps.Keys(s.jobs.byName)) {
-		x := proto.CloneOf(s.jobs.find(name))
-		if s.cluster.has(placement.Version9) {
-			x.Spared = until
-			s.jobs.putJob(t, x)
-		}
-		if x.GetUntil() > 0 && x.GetUntil() < until {
-			op := &metapb.ExtendJob{Name: name, Until: until, Force: x.GetForce()}
-			s.Apply(t, t.index, &metapb.Command{Time: now.UnixNano(), Op: &metapb.Command_ExtendJob{ExtendJob: op}})
-		}
-	}
-}
-
-// restartGrace gives the owners of spared snapshots their whole time again.
-func (c *catalog) restartGrace(t *Tx, now time.Time) {
-	for account, set := range c.sets {
-		for _, s := range set.GetAll() {
-			if s.GetSpared() != 0 {
-				s.Spared = max(s.GetSpared(), now.UnixNano())
-				c.touch(t, account)
-			}
-		}
-	}
 }
 
 // dropMakes forgets the borders that were being made. One whose client is gone would be removed again, with all the
@@ -111,16 +70,6 @@ func (t *Tx) voidAllHashes() {
 		t.voidHash(inoAt(k))
 		return true, nil
 	}))
-}
-
-// followLeap gives a further group the reprieve if the next map stems from a recovery. The group may inherit old
-// settings of the trash and the purge.
-func (s *Machine) followLeap(t *Tx, next *placement.Map) {
-	c := &s.cluster
-	if c.has(placement.Version9) && c.groups.self.GetServes() && next.Epoch >= c.cmap.Epoch+placement.EpochLeap {
-		s.trash.startClock(t)
-		s.trash.pause(t)
-	}
 }
 
 // AdoptMap replaces the map of a stopped replica by a newer one. If the cluster was upgraded meanwhile, it repeats

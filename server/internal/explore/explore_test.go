@@ -10,7 +10,7 @@ import (
 
 var (
 	more = flag.Int("more", 0, "allow so many more faults in each search")
-	wide = flag.Bool("wide", false, "also run the searches that take minutes")
+	wide = flag.Bool("wide", false, "also run the searches that are too long for the gate")
 )
 
 // docs/internals/testing.md has these bounds, too.
