@@ -137,6 +137,9 @@ func (h *hunt) close() {
 func (h *hunt) strike(without uint64) {
 	rng := h.rand(0)
 	kinds := slices.Concat(shuffled(rng, outages)[:3], shuffled(rng, accidents)[:3], shuffled(rng, commands)[:3])
+	if h.seed%4 == 1 { // few power cuts take a reported write that no client sends again
+		kinds = append(kinds, slices.Repeat([]mishap{flicker}, len(kinds)/2)...)
+	}
 	for step := range huntSteps {
 		if without&(1<<step) != 0 || h.t.Failed() {
 			continue

@@ -33,16 +33,18 @@ var outages = []mishap{
 			h.startMeta(d)
 		}
 	}},
-	{"the power flickers", func(h *hunt, _ *daemon, rng *rand.Rand) {
-		h.lull(rng)
-		h.cutPower(h.running(rng), rng, oneOf(rng, 0, 100))
-		h.hitClients(rng)
-		h.startAll()
-		h.wait(millis(rng, 8000))
-	}},
+	flicker,
 	{"cut off", func(h *hunt, d *daemon, rng *rand.Rand) { h.cutOff(d.name, h.metas, millis(rng, 8000)) }},
 	{"disk hangs", (*hunt).hang},
 }
+
+var flicker = mishap{"the power flickers", func(h *hunt, _ *daemon, rng *rand.Rand) {
+	h.lull(rng)
+	h.cutPower(h.running(rng), rng, oneOf(rng, 0, 100))
+	h.hitClients(rng)
+	h.startAll()
+	h.wait(millis(rng, 8000))
+}}
 
 // accidents are the other faults.
 var accidents = []mishap{
