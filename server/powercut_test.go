@@ -46,6 +46,32 @@ func TestPowerCutInAConversionLosesNothingSynced(t *testing.T) {
 	}
 }
 
+// Peers that have lost an overwrite with their power answer a SYNC, before the survivor has heard of their crash.
+func TestFlushOfARestartedPeerFreesNothing(t *testing.T) {
+	runResting(t, "", 4, func(c *resting) {
+		c.flush(0, 1, 2, 3)
+		c.fresh(0).send().commit()
+		d := c.member(0)
+		d.s.fetch <- struct{}{} // its fetches of the map wait
+		for pos := 1; pos < 4; pos++ {
+			peer := c.member(pos)
+			after := peer.disk.CrashClone(vfs.Crash{}, nil)
+			c.stop(peer)
+			peer.disk = after
+		}
+		for pos := 1; pos < 4; pos++ {
+			c.start(c.member(pos))
+		}
+		err := d.s.release(d.s.targets[d.id], 0)
+		if _, some := c.store(0).Held(); !some {
+			c.t.Errorf("the synced version is freed (%v)", err)
+		}
+		<-d.s.fetch
+		c.spread()
+		c.synced()
+	})
+}
+
 // converting returns a cluster whose stores have synced files of format 1, and have just begun to convert them.
 func converting(t *testing.T) *resting {
 	c := &resting{rng: rand.New(rand.NewPCG(testseed.Of(t), 53)), models: map[stripe.Stripe][][]byte{}}

@@ -8,7 +8,6 @@ import (
 	"rfs"
 	"rfs/internal/base/parallel"
 	"rfs/placement"
-	"rfs/server/internal/chore"
 	"rfs/server/internal/peer"
 	"rfs/server/internal/reclaim"
 	"rfs/transport/wire"
@@ -35,25 +34,25 @@ func (s *Server) releaser(t *target) {
 			continue
 		}
 		t.reclaim.Yield()
-		if mark, some := t.store.Held(); some {
-			m := s.cmap.Load()
-			if peers := peersOf(m, t.id); s.syncPeers(m, t, slices.Collect(maps.Keys(peers)), flags) {
-				_ = t.reclaim.Free(reclaim.Superseded{Mark: mark, Map: m, Flushed: peers}) // it leaves what is unproven
-			}
+		if err := s.release(t, flags); err != nil {
+			s.log.Debug("peer has not flushed", "target", t.name, "err", err)
 		}
 	}
 }
 
-// syncPeers makes peers of t flush, and reports whether all of them did.
-func (s *Server) syncPeers(m *placement.Map, t *target, peers []rfs.TargetID, flags uint8) bool {
-	return parallel.For(len(peers), len(peers), func(i int) error {
-		hdr := wire.AppendCommon(nil, &wire.Common{Target: peers[i], Flags: flags})
-		_, err := s.host.CallFor(s.ctx, 4*chore.CallTimeout, m, peers[i], wire.OpSync, hdr, nil, nil)
-		if err != nil {
-			s.log.Debug("peer has not flushed", "target", t.name, "peer", peers[i], "err", err)
-		}
+// release makes the peers of t flush, and then frees the superseded versions for which that is proof enough.
+func (s *Server) release(t *target, flags uint8) error {
+	mark, some := t.store.Held()
+	if !some {
+		return nil
+	}
+	m := s.cmap.Load()
+	peers := peersOf(m, t.id)
+	ids := slices.Collect(maps.Keys(peers))
+	if err := parallel.For(len(ids), len(ids), func(i int) error { return s.host.Flush(s.ctx, m, ids[i], flags) }); err != nil {
 		return err
-	}) == nil
+	}
+	return t.reclaim.Free(reclaim.Superseded{Mark: mark, Map: m, Flushed: peers})
 }
 
 // peersOf returns the live targets of t's slots, without t.

@@ -85,6 +85,26 @@ func (h *Host) CallFor(ctx context.Context, d time.Duration, m *placement.Map, t
 	return rep, nil
 }
 
+// Flush sends SYNC to a target. A target that has crashed answers, too, although it has lost what it had not flushed.
+// Only the map tells that. So Flush fetches the target's map, and the caller must judge by Host.Map afterwards.
+func (h *Host) Flush(ctx context.Context, m *placement.Map, t rfs.TargetID, flags uint8) error {
+	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
+	defer cancel()
+	hdr := wire.AppendCommon(nil, &wire.Common{Target: t, Flags: flags})
+	rep, err := h.CallFor(ctx, BackgroundTimeout, m, t, wire.OpSync, hdr, nil, nil)
+	if err != nil {
+		return err
+	}
+	st, err := wire.DecodeTargetStat(rep.Header)
+	if err != nil || st.MapEpoch <= h.Map().Epoch {
+		return err
+	}
+	if h.RefreshMap(ctx, st.MapEpoch); h.Map().Epoch < st.MapEpoch {
+		return fmt.Errorf("target %v has the newer map %d: %w", t, st.MapEpoch, rfs.ErrUnavailable)
+	}
+	return nil
+}
+
 // CallForList asks a target for a list of versions, and passes the reply to use. It starts with a buffer of bufSize
 // bytes, and retries with a larger one if the list does not fit.
 func (h *Host) CallForList(ctx context.Context, m *placement.Map, target rfs.TargetID, op wire.Op, hdr []byte, bufSize int, use func(header, list []byte) error) error {

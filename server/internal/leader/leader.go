@@ -27,6 +27,7 @@ import (
 	"rfs/internal/base/pause"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/heal"
+	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport/wire"
 )
@@ -169,6 +170,17 @@ func (l *work) delete(ctx context.Context) (err error) {
 		err = errors.Join(err, e)
 	}
 	return err
+}
+
+// flushAll makes durable what the members have stored. It fails if the slot has changed: a member may have crashed.
+func (l *work) flushAll(ctx context.Context) error {
+	if err := l.eachMember(func(i int) error { return l.host.Flush(ctx, l.Slot.Map, l.Targets[i], 0) }); err != nil {
+		return err
+	}
+	if now, ok := peer.Find(l.host.Map(), l.Slot.Pool.ID, l.Slot.ID); !ok || now.Epoch != l.Slot.Epoch {
+		return fmt.Errorf("slot %d has changed before its members flushed: %w", l.Slot.ID, rfs.ErrUnavailable)
+	}
+	return nil
 }
 
 // wasDeleted reports whether a target of this server knows that the file was deleted. Then

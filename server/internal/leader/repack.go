@@ -59,10 +59,7 @@ func (f *folding) repack(ctx context.Context, r *wire.Repack) error {
 	if err := f.eachMember(func(i int) error { return f.store(ctx, i) }); err != nil {
 		return err
 	}
-	return f.eachMember(func(i int) error {
-		_, err := f.host.CallFor(ctx, chore.BackgroundTimeout, f.Slot.Map, f.Targets[i], wire.OpSync, wire.AppendCommon(nil, &wire.Common{Target: f.Targets[i]}), nil, nil)
-		return err
-	})
+	return f.flushAll(ctx)
 }
 
 // openPack settles the pack, and checks that all members have their shards of it.

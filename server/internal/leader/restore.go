@@ -51,13 +51,7 @@ func (ld *Leader) Restore(ctx context.Context, j heal.Job, r *quarantine.Request
 			return 0, err
 		}
 	}
-	if err := l.eachMember(func(i int) error {
-		_, err := l.Call(ctx, i, wire.OpSync, wire.AppendCommon(nil, &wire.Common{Target: l.Targets[i]}), nil, nil)
-		return err
-	}); err != nil {
-		return 0, err
-	}
-	return verdict, l.queryAll(ctx, rfs.Tag{}) // a member that has restarted before its SYNC has a newer epoch
+	return verdict, l.flushAll(ctx)
 }
 
 // allCopies lists the stripe's parts in the quarantines and on the readable members.

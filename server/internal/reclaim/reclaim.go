@@ -175,7 +175,8 @@ func (c Stray) wasHandedOver(r *Reclaimer, now *placement.Map) bool {
 		now.IsUp(r.t.ID) && now.Target(r.t.ID).Since == was.Map.Target(r.t.ID).Since
 }
 
-// Superseded are the versions that the store held at Mark. The targets in Flushed have flushed since, under Map.
+// Superseded are the versions that the store held at Mark. The targets in Flushed have answered Host.Flush
+// since. Map is from before that.
 type Superseded struct {
 	Mark    uint64
 	Map     *placement.Map
@@ -185,9 +186,9 @@ type Superseded struct {
 // free leaves out the slots in which a successor may not be durable. Their other members may come back from a power
 // failure with only the old versions, which then need this target's shards.
 func (c Superseded) free(r *Reclaimer) (reason, error) {
-	unflushed := func(id rfs.TargetID) bool { return id != r.t.ID && c.Map.IsUp(id) && !c.Flushed[id] }
 	short := map[peer.SlotRef]bool{}
 	for _, m := range []*placement.Map{c.Map, r.host.Map()} {
+		unflushed := func(id rfs.TargetID) bool { return id != r.t.ID && m.IsUp(id) && !c.Flushed[id] }
 		for sl := range peer.All(m) {
 			if sl.Names(r.t.ID) && (!m.CanSync(sl.Pool, sl.Slot) ||
 				slices.ContainsFunc(sl.Members, unflushed) || slices.ContainsFunc(sl.Incoming, unflushed)) {
