@@ -231,7 +231,8 @@ func (m *Map) setSynced(target rfs.TargetID, x SlotEpoch) bool {
 	p := m.Pool(x.Pool)
 	s := &p.Slots[x.Slot]
 	i := s.IncomingIndex(target)
-	if i >= 0 {
+	moved := i >= 0
+	if moved {
 		s.Members = slices.Clone(s.Members)
 		s.Members[i] = target
 		s.setIncoming(i, rfs.TargetID{})
@@ -246,7 +247,9 @@ func (m *Map) setSynced(target rfs.TargetID, x SlotEpoch) bool {
 	s.Syncing.Remove(uint8(i))
 	s.changeHistory(func(x *Span) { x.Behind.Remove(uint8(i)) })
 	s.Lost = s.Lost.Join(x.Lost)
-	s.Stale.Remove(uint8(i))
+	if moved || s.Stale.Has(uint8(i)) {
+		m.addHolder(p, s, i)
+	}
 	m.beginEpoch(p, s)
 	return true
 }

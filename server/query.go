@@ -143,7 +143,7 @@ func (s *Server) sync(ctx context.Context, q *request) {
 	do := q.t.store.Sync
 	if q.c.Flags&wire.FlagLater != 0 {
 		do = q.t.store.SyncLater
-	} else {
+	} else if q.c.Flags&wire.FlagBackground == 0 {
 		q.t.resync.SyncAsked()
 	}
 	switch err := do(ctx); {

@@ -31,6 +31,8 @@ type View struct {
 	Absent rfs.ShardSet
 	// Informed says that no absent target can have the last copy of a synced write. Only then may a member be synced.
 	Informed bool
+	// HolderAway says that a target that is down still counts as having every synced write.
+	HolderAway bool
 	// Sync makes the Resolver also update the members that are not readable: they get the versions that they lack,
 	// and drop those that the others have dropped.
 	Sync bool
@@ -193,9 +195,12 @@ func Decide(v *View, floor, trimmed rfs.Tag, held [][]Version) (p Plan) {
 			// Only syncing members have the version: it was dropped or trimmed while they were down.
 			p.drop(s)
 			continue
-		case s.version.Fold && v.whole():
-			// An unfinished fold adds nothing to the versions below it, and may contain bytes that a TRIM has dropped
-			// since.
+		case s.version.Fold && !s.witness && !s.base && v.HolderAway && !v.Cold():
+			// The holder may have completed the fold, and freed the versions below it. The members soon report that
+			// they go on without it.
+			p.Result.Stuck = id
+			continue
+		case s.version.Fold && v.dropsFold(s, trimmed, held):
 			p.drop(s)
 			continue
 		case s.buildable:
@@ -217,6 +222,19 @@ func Decide(v *View, floor, trimmed rfs.Tag, held [][]Version) (p Plan) {
 	}
 	p.Result.Settled = p.Result.Stuck == ID{}
 	return p
+}
+
+// dropsFold reports whether an unfinished fold goes. It adds nothing to the versions below it, and its parity may contain
+// bytes that a TRIM had dropped from the data shards. But a member that has completed it may have nothing else.
+func (v *View) dropsFold(s state, trimmed rfs.Tag, held [][]Version) bool {
+	switch {
+	case s.base && !s.witness:
+		return false
+	case v.whole() && (s.witness || !v.HolderAway):
+		return true
+	}
+	overlay := surveyVersion(v, ID{Tag: s.version.Tag, Kind: wire.Partial}, held)
+	return !trimmed.IsZero() && v.Informed && !s.base && len(overlay.holders) > 0 && overlay.buildable
 }
 
 // isUnbacked reports whether some member of the version's write set lacks it, and no live holder has it.

@@ -21,6 +21,8 @@ const (
 	trimsAlone     bug = "a truncation ends once any k targets have it"
 	forgetsFloors  bug = "a resync passes no floors on"
 	trustsCopies   bug = "a copied floor counts as a TRIM"
+	syncsAlone     bug = "a resync makes only its own target flush"
+	dropsFolds     bug = "an unfinished fold is dropped while a holder is down"
 	asksNobody     bug = "a data target takes its first overlay by itself while the parity is away"
 )
 
@@ -34,6 +36,8 @@ func (s *state) view() (stripe.View, []rfs.TargetID) {
 				view.Absent.Remove(uint8(i))
 			}
 		}
+	case dropsFolds:
+		view.HolderAway = false
 	case waitEnds:
 		view.Informed = view.Quorate()
 	}
@@ -55,6 +59,8 @@ func TestTheSearchFindsPlantedBugs(t *testing.T) {
 		forgetsFloors:  {1, 1, 1, []kind{trim}, crashes | drains, 3},
 		trustsCopies:   {1, 1, 0, nil, strangeFloors, 1},
 		asksNobody:     {2, 2, 1, []kind{first}, 0, 2},
+		syncsAlone:     {2, 1, 1, []kind{full}, crashes, 3},
+		dropsFolds:     {2, 1, 0, []kind{overlay, fold}, crashes | deaths, 3},
 		releasesAlone:  {2, 1, 0, []kind{full}, crashes, 3},
 	} {
 		x := search{bounds: within, version: placement.Newest, bug: b}

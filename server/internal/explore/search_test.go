@@ -127,7 +127,7 @@ func (s *state) check() error {
 		}
 		return nil
 	}
-	if v := s.lostWrite(); v >= 0 && !s.doomed {
+	if v := s.lostWrite(); v >= 0 && (!s.doomed || s.intactHolders() >= s.k) {
 		return fmt.Errorf("synced version %d is lost:%v", v, s.trail)
 	}
 	for v, w := range s.writes {
@@ -174,6 +174,15 @@ func (s *state) covers(v int, has func(v int) bool) bool {
 		}
 	}
 	return has(v)
+}
+
+// intactHolders counts the holders whose disks live. With k of them the slot goes on, and is not forfeited.
+func (s *state) intactHolders() (n int) {
+	sl := s.slot()
+	for i, t := range sl.Members {
+		n += int(bits(!sl.Stale.Has(uint8(i)) && !s.disks[number(t)].dead))
+	}
+	return n
 }
 
 func (s *state) deadDisks() (n int) {

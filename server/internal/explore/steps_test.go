@@ -169,6 +169,12 @@ func (s state) write(view *stripe.View, ids []rfs.TargetID, reached uint, next v
 		return
 	}
 	s.issued++
+	if x := s; folds && reached != everyone {
+		for i, t := range ids {
+			x.disks[number(t)].now[v] = prepared + presence(reached>>i&1)
+		}
+		next(x, "a fold's COMMIT reaches only the set", int(reached))
+	}
 	for i, t := range ids {
 		if reached&(1<<i) != 0 && s.versions[v].W.Has(view.Members[i].Pos) {
 			s.disks[number(t)].now[v] = prepared
@@ -259,7 +265,11 @@ func (s state) resync(view stripe.View, ids []rfs.TargetID, next, healing visit)
 		if settled && !view.Members[i].Readable {
 			x := s.with(placement.SetSlotsSynced(s.m, t, report))
 			x.takeFloors(sl, t)
-			x.disks[number(t)].flushed = x.disks[number(t)].now
+			for _, other := range ids {
+				if other == t || s.bug != syncsAlone {
+					x.disks[number(other)].flushed = x.disks[number(other)].now
+				}
+			}
 			x.failFsyncs(&s)
 			healing(x, "resync", number(t))
 		}

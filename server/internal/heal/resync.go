@@ -13,6 +13,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
+	"rfs/internal/base/parallel"
 	"rfs/internal/base/pause"
 	"rfs/placement"
 	"rfs/server/internal/chore"
@@ -250,14 +251,12 @@ func ToSync(m *placement.Map, t rfs.TargetID) (list []Endangered) {
 //	compare the lists, stripe by stripe           stripe.Decide finds the stripes that differ
 //	RESOLVE these with FlagSync                   the leader repairs, drops and completes versions (differ.go)
 //	take the floors of truncations                if another target may have missed some (peer/floors.go)
-//	SYNC                                          the versions that the target got are durable
+//	SYNC all live members                         the versions that the target got are durable on k of them
 func (r *Resync) syncSlot(ctx context.Context, ref peer.SlotRef) (c comparison, err error) {
 	m := r.host.Map()
 	sl, _ := peer.Find(m, ref.Pool, ref.Slot)
 	if needsSync(sl.Slot, r.t.ID) {
-		if err = r.compareSlot(ctx, sl); err == nil {
-			err = r.t.Store.Sync(ctx)
-		}
+		err = r.compareSlot(ctx, sl)
 		r.host.RefreshIfStale(err, m)
 	}
 	up := placement.SlotEpoch{Pool: ref.Pool, Slot: ref.Slot, Epoch: sl.Epoch, Lost: m.Lost(sl.Pool, sl.Slot)}
@@ -338,10 +337,32 @@ func (r *Resync) compareSlot(ctx context.Context, sl peer.Slot) error {
 	if err == nil {
 		err = sl.TakeFloors(ctx, peer.AskBy(r.host, m), r.t.ID, r.opts.CopyFloor)
 	}
-	if err == nil && short {
+	if err != nil {
+		return err
+	}
+	if short {
 		r.agreer.afterResync(ctx, sl.Ref())
 	}
+	if err = r.flushMembers(ctx, m, ids); err != nil {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.remainders[sl.Ref()] = remainder{epoch: sl.Epoch, short: short} // a slow flush costs no second comparison
+	}
 	return err
+}
+
+// flushMembers makes durable what the targets have had since map m. This target has got only the newest version of each
+// stripe. If the others lost that one, it would count as a holder of the older ones without having them.
+func (r *Resync) flushMembers(ctx context.Context, m *placement.Map, ids []rfs.TargetID) error {
+	return parallel.Each(ids, len(ids), func(id rfs.TargetID) error {
+		if err := r.host.Flush(ctx, m, id, wire.FlagBackground); err != nil {
+			return err
+		}
+		if now := r.host.Map().Target(id); now == nil || now.Since != m.Target(id).Since {
+			return fmt.Errorf("target %v has restarted since the comparison: %w", id, rfs.ErrUnavailable)
+		}
+		return nil
+	})
 }
 
 // inventory lists the stripes that member me must compare. If short is false, these are all stripes of the slot.

@@ -120,6 +120,7 @@ func (sl Slot) View() (v stripe.View, ids []rfs.TargetID) {
 			v.Members = append(v.Members, stripe.Member{Pos: uint8(i)})
 			ids = append(ids, in)
 		}
+		v.HolderAway = v.HolderAway || m.Has(placement.Version9) && m.IsSilent(id) && !sl.Stale.Has(uint8(i))
 		if m.IsAbsent(sl.Pool, sl.Slot, i) {
 			v.Absent.Add(uint8(i))
 		}
