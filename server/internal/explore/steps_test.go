@@ -53,7 +53,7 @@ func (s state) fail(next visit) {
 		}
 		if x := s; s.kinds&deaths != 0 {
 			x.disks[i] = disk{dead: true}
-			x.doomed = x.doomed || x.lostWrite() >= 0 || x.withoutUnflushed().lostWrite() >= 0
+			x.noteDoom()
 			next(x, "the disk dies of", i)
 		}
 		if s.kinds&drains != 0 {
@@ -305,6 +305,14 @@ func (s *state) follow(was *state) {
 			d.flushed = d.now
 		}
 	}
+	// A move that ends counts on the holders that are up. If one of them has just died, the loss is due to that disk.
+	if slices.ContainsFunc(sl.Members, func(t rfs.TargetID) bool { return s.m.IsUp(t) && s.disks[number(t)].dead }) {
+		s.noteDoom()
+	}
+}
+
+func (s *state) noteDoom() {
+	s.doomed = s.doomed || s.lostWrite() >= 0 || s.withoutUnflushed().lostWrite() >= 0
 }
 
 // failFsyncs makes those fsyncs fail that a resync in state was has ruled out. Slot.Lost is one range, which also has
