@@ -72,8 +72,8 @@ func (m *Map) narrowHolders(s *Slot, least int) {
 }
 
 // addHolder makes a holder of a member that has just been synced. It has only the newest version of each stripe, which
-// is of no use beside a holder that has missed it. So such holders become Stale, as long as k others remain. The resync
-// has shown that these are alive.
+// is of no use beside a holder that has missed it. So the holders that are down become Stale, as long as k others
+// remain. The resync has brought these up to date, and flushed them.
 func (m *Map) addHolder(p *Pool, s *Slot, member int) {
 	if s.Stale.Remove(uint8(member)); m.hasLastHolders(p, s) {
 		for i := range s.Members {
@@ -82,7 +82,6 @@ func (m *Map) addHolder(p *Pool, s *Slot, member int) {
 			}
 		}
 	}
-	m.narrowHolders(s, int(p.Scheme.K))
 }
 
 // startHolders gives the slots their first holders, when the cluster reaches Version9.

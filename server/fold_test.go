@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/chunkstore"
 	"rfs/server/internal/heal"
 	"rfs/server/internal/leader"
 	"rfs/server/internal/peer"
@@ -199,6 +200,36 @@ func TestFoldWithoutParity(t *testing.T) {
 		}
 		c.check(one, model)
 		c.start(parity)
+		c.synced()
+		c.check(one, model)
+	})
+}
+
+// A member is down with a fold that includes an overlay. The others have lost both, and fold again.
+func TestTwoFoldsNeverShareATag(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t, "ec:2+1", 3)
+		rng, model, away := rand.New(rand.NewPCG(1, 2)), c.model(), c.member(0)
+		c.full(one, [][]byte{random(rng, 100), random(rng, 100)}).send().commit().apply(model)
+		lost := c.partial(one, seg(0, 0, 50), random(rng, 50)).send().commit()
+		last := c.partial(one, seg(1, 60, 10), random(rng, 10)).send().commit()
+		last.apply(model)
+		if err := c.foldOn(c.member(2), one); err != nil {
+			t.Fatal(err)
+		}
+		c.stop(away)
+		c.down(away)
+		for pos := 1; pos < 3; pos++ {
+			d, key := c.member(pos), c.common(one, pos).Key
+			store := d.s.targets[d.id].store
+			if err := errors.Join(store.Drop(key, last.tag, chunkstore.Full), store.Drop(key, lost.tag, chunkstore.Partial)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := c.foldOn(c.member(2), one); err != nil {
+			t.Fatal(err)
+		}
+		c.start(away)
 		c.synced()
 		c.check(one, model)
 	})

@@ -42,7 +42,7 @@ func (s *Server) resolve(ctx context.Context, q *request) {
 		pause.For(ctx, min(young, minResolveAge))
 	}
 	res, err := s.leader.Resolve(ctx, j, r.Tag)
-	if err != nil && j.View.HolderAway { // a fold may wait for the report that the others are alive
+	if res.Stuck != (stripe.ID{}) && j.View.HolderAway { // a fold may wait for the report that the others are alive
 		q.t.resync.SyncAsked()
 	}
 	rep := wire.ResolveReply{Newest: res.Newest, Forward: uint16(res.Forward), Back: uint16(res.Back)}

@@ -53,15 +53,7 @@ func TestFlushOfARestartedPeerFreesNothing(t *testing.T) {
 		c.fresh(0).send().commit()
 		d := c.member(0)
 		d.s.fetch <- struct{}{} // its fetches of the map wait
-		for pos := 1; pos < 4; pos++ {
-			peer := c.member(pos)
-			after := peer.disk.CrashClone(vfs.Crash{}, nil)
-			c.stop(peer)
-			peer.disk = after
-		}
-		for pos := 1; pos < 4; pos++ {
-			c.start(c.member(pos))
-		}
+		c.crash(1, 2, 3)
 		err := d.s.release(d.s.targets[d.id], 0)
 		if _, some := c.store(0).Held(); !some {
 			c.t.Errorf("the synced version is freed (%v)", err)
@@ -70,6 +62,38 @@ func TestFlushOfARestartedPeerFreesNothing(t *testing.T) {
 		c.spread()
 		c.synced()
 	})
+}
+
+// A member gets an unsynced overwrite by a resync, and never has the synced version below it.
+func TestAResyncFlushesWhatItHasCopied(t *testing.T) {
+	runResting(t, "", 5, func(c *resting) {
+		c.overwrite(0)
+		c.meta.change(c.t, func(m *placement.Map) (*placement.Map, error) {
+			m, err := placement.StartDrain(m, m.Pools[0].Slots[0].Members[0])
+			if err != nil {
+				return nil, err
+			}
+			return placement.StartMoves(m, placement.PlanBalance(m, nil, false).Moves)
+		})
+		c.spread()
+		c.until("the move ends", func() bool { return c.slot().IncomingAt(0).IsZero() })
+		c.crash(1, 2, 3)
+		c.spread()
+		c.synced()
+	})
+}
+
+// crash cuts the power of some members, and starts them again.
+func (c *resting) crash(positions ...int) {
+	for _, pos := range positions {
+		d := c.member(pos)
+		after := d.disk.CrashClone(vfs.Crash{}, nil)
+		c.stop(d)
+		d.disk = after
+	}
+	for _, pos := range positions {
+		c.start(c.member(pos))
+	}
 }
 
 // converting returns a cluster whose stores have synced files of format 1, and have just begun to convert them.

@@ -233,8 +233,9 @@ func (v *View) dropsFold(s state, trimmed rfs.Tag, held [][]Version) bool {
 	case v.whole() && (s.witness || !v.HolderAway):
 		return true
 	}
-	overlay := surveyVersion(v, ID{Tag: s.version.Tag, Kind: wire.Partial}, held)
-	return !trimmed.IsZero() && v.Informed && !s.base && len(overlay.holders) > 0 && overlay.buildable
+	hasUntrimmedBase := func(vs []Version) bool { b := Base(vs); return b != nil && !b.Tag.Less(trimmed) }
+	return !trimmed.IsZero() && v.Informed && !s.base && !slices.ContainsFunc(held, hasUntrimmedBase) &&
+		slices.ContainsFunc(held, func(vs []Version) bool { return holdsBelow(vs, s.version.ID) })
 }
 
 // isUnbacked reports whether some member of the version's write set lacks it, and no live holder has it.

@@ -346,6 +346,21 @@ func TestOnlyAFoldIsLeft(t *testing.T) {
 	}
 }
 
+// The ABORT of a fold that a TRIM had passed is lost in a power cut. Its parity may have dead bytes.
+func TestAnAbortedFoldStaysAborted(t *testing.T) {
+	all := set(0, 1, 2)
+	base, fold := full(2, all), full(4, all)
+	base.State, fold.Fold = wire.Complete, true
+	overlay := Version{ID: ID{Tag: fold.Tag, Kind: wire.Partial}, W: all, State: wire.Complete}
+	v := &View{K: 2, M: 1, Members: []Member{{Pos: 0}, {Pos: 1}}, Informed: true, HolderAway: true}
+	if p := Decide(v, fold.Tag, tagOf(3), [][]Version{{overlay, fold}, {overlay, fold}}); len(p.Drops) != 2 || len(p.Commits) > 0 {
+		t.Errorf("after a TRIM of its base: %+v", p)
+	}
+	if p := Decide(v, fold.Tag, tagOf(1), [][]Version{{base, overlay, fold}, {base, overlay, fold}}); len(p.Commits) != 2 {
+		t.Errorf("after a TRIM below its base: %+v", p)
+	}
+}
+
 // The Resolver leaves a version undecided while absent members may hold it.
 func TestUndecidableWaits(t *testing.T) {
 	c := newCluster(4, 2)

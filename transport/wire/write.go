@@ -11,7 +11,7 @@ const (
 	FlagPartial  = 1 << iota // the version is an overlay: segments list its bytes
 	FlagRepair               // a leader or a reader repairs the stripe: floors and held tags do not apply
 	FlagComplete             // the version is known to be complete, and is stored as such
-	FlagFold                 // the payload merges the base and its overlays up to the tag, which is that of an overlay
+	FlagFold                 // the payload merges the base and its overlays up to the tag
 	FlagLocal                // with FlagFold: there is no payload, the target merges its own versions
 	FlagOrdered              // the sender has the turn that ORDER gave it
 	// FlagReplace, with FlagRepair and FlagComplete, replaces stored bytes that have valid checksums but disagree with

@@ -59,15 +59,17 @@ func TestTheSearchFindsPlantedBugs(t *testing.T) {
 		forgetsFloors:  {1, 1, 1, []kind{trim}, crashes | drains, 3},
 		trustsCopies:   {1, 1, 0, nil, strangeFloors, 1},
 		asksNobody:     {2, 2, 1, []kind{first}, 0, 2},
-		syncsAlone:     {2, 1, 1, []kind{full}, crashes, 3},
-		dropsFolds:     {2, 1, 0, []kind{overlay, fold}, crashes | deaths, 3},
 		releasesAlone:  {2, 1, 0, []kind{full}, crashes, 3},
 	} {
-		x := search{bounds: within, version: placement.Newest, bug: b}
-		err := x.run()
-		if t.Logf("%s: after %d states: %v", b, x.states, err); err == nil || !strings.Contains(err.Error(), "is lost") {
-			t.Errorf("the search finds no loss if %s", b)
-		}
+		b.wantFound(t, within)
+	}
+}
+
+func (b bug) wantFound(t *testing.T, within bounds) {
+	x := search{bounds: within, version: placement.Newest, bug: b}
+	err := x.run()
+	if t.Logf("%s: after %d states: %v", b, x.states, err); err == nil || !strings.Contains(err.Error(), "is lost") {
+		t.Errorf("the search finds no loss if %s", b)
 	}
 }
 

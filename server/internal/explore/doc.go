@@ -7,7 +7,8 @@
 //	free steps   write, fold, truncation, fsync, release of old versions, a reader's RESOLVE, a resync (whole or
 //	             interrupted), the leader's report, planned moves, the start of a target,
 //	             the admin's word that a dead disk is lost
-//	faults       a target stops, crashes, drains or dies; the site loses power; a writer dies within a write
+//	faults       a target stops, crashes, drains or dies; the site loses power; a writer dies within a write;
+//	             the COMMIT of a fold reaches only some members
 //
 // The map learns of a crash or a dead disk in a later step, and of a power cut one target at a time. A crash keeps all
 // unflushed changes, none, or all but the COMMITs. States that differ only in their epochs, or by an exchange of like

@@ -58,6 +58,19 @@ func TestWideStripes(t *testing.T) {
 	}
 }
 
+// Holders that have no version in common lose a stripe only with a third fault.
+func TestWideChoiceOfFaults(t *testing.T) {
+	if !*wide {
+		t.Skip("the part search-wide runs them")
+	}
+	moves, folds := bounds{2, 1, 1, []kind{full}, crashes | deaths, 3}, bounds{2, 1, 0, []kind{overlay, fold}, crashes | deaths, 3}
+	syncsAlone.wantFound(t, moves)
+	dropsFolds.wantFound(t, folds)
+	for _, b := range []bounds{moves, folds, {2, 1, 0, []kind{full, full}, crashes | deaths, 3}, {2, 1, 1, []kind{full}, crashes | drains, 3}} {
+		b.explore(t, placement.Newest)
+	}
+}
+
 func TestNoTruncationIsLost(t *testing.T) {
 	for _, b := range []bounds{
 		{1, 1, 1, []kind{trim}, allKinds, 3},

@@ -80,11 +80,24 @@ type Resync struct {
 	remainders map[peer.SlotRef]remainder
 }
 
-// A comparison records that a slot has been compared. since is the epoch in which the target had last come up; it
-// shows whether the target has restarted since the comparison.
+// A comparison records that a slot has been compared under map m.
 type comparison struct {
 	placement.SlotEpoch
-	since rfs.Epoch
+	m *placement.Map
+}
+
+// holdsFor reports whether the comparison is still good for a member in a later epoch of its slot. A member that has
+// stayed up has received all later writes. To become a holder, it also needs the same members beside it.
+func (c comparison) holdsFor(t rfs.TargetID, now *placement.Map, sl *placement.Slot) bool {
+	differs := func(id rfs.TargetID) bool { return !isSameRun(c.m, now, id) }
+	i := sl.Index(t)
+	return i >= 0 && !differs(t) && !(sl.Stale.Has(uint8(i)) && slices.ContainsFunc(sl.Members, differs))
+}
+
+// isSameRun reports whether a target has neither started nor stopped between two maps.
+func isSameRun(was, now *placement.Map, id rfs.TargetID) bool {
+	a, b := was.Target(id), now.Target(id)
+	return a != nil && b != nil && a.State == b.State && a.Since == b.Since
 }
 
 // NewResync returns the Resync of a target. It does nothing until Run.
@@ -184,6 +197,9 @@ func (r *Resync) compare(x Endangered) {
 				r.report()
 				return
 			}
+			if errors.Is(err, errUnflushed) {
+				began = time.Now()
+			}
 			// Wait at least as long as the failed attempt took, so that this slot cannot starve the others.
 			r.rest[x.SlotRef] = time.Now().Add(max(r.host.Tick, time.Since(began)))
 			r.host.Log.Debug("slot not synced yet", "target", r.t.Name, "pool", x.Pool, "slot", x.Slot, "err", err)
@@ -260,7 +276,7 @@ func (r *Resync) syncSlot(ctx context.Context, ref peer.SlotRef) (c comparison, 
 		r.host.RefreshIfStale(err, m)
 	}
 	up := placement.SlotEpoch{Pool: ref.Pool, Slot: ref.Slot, Epoch: sl.Epoch, Lost: m.Lost(sl.Pool, sl.Slot)}
-	return comparison{up, m.Target(r.t.ID).Since}, err
+	return comparison{up, m}, err
 }
 
 // reportSynced tells the metadata service in which slots the target is in sync, and repeats that until the map shows
@@ -274,8 +290,7 @@ func (r *Resync) reportSynced(list []comparison) {
 			switch {
 			case !needsSync(sl, r.t.ID):
 				r.Synced.Add(1)
-			case sl.Epoch == x.Epoch, sl.Index(r.t.ID) >= 0 && m.Target(r.t.ID).Since == x.since:
-				// A member that has stayed up since the comparison has received all later writes.
+			case sl.Epoch == x.Epoch, x.holdsFor(r.t.ID, m, sl):
 				x.Epoch = sl.Epoch
 				left, say = append(left, x), append(say, x.SlotEpoch)
 			}
@@ -343,22 +358,25 @@ func (r *Resync) compareSlot(ctx context.Context, sl peer.Slot) error {
 	if short {
 		r.agreer.afterResync(ctx, sl.Ref())
 	}
-	if err = r.flushMembers(ctx, m, ids); err != nil {
+	if err = r.flushMembers(ctx, sl, ids); err != nil {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.remainders[sl.Ref()] = remainder{epoch: sl.Epoch, short: short} // a slow flush costs no second comparison
+		return fmt.Errorf("%w: %w", errUnflushed, err)
 	}
-	return err
+	return nil
 }
 
-// flushMembers makes durable what the targets have had since map m. This target has got only the newest version of each
-// stripe. If the others lost that one, it would count as a holder of the older ones without having them.
-func (r *Resync) flushMembers(ctx context.Context, m *placement.Map, ids []rfs.TargetID) error {
+var errUnflushed = errors.New("the slot is compared, but not flushed")
+
+// flushMembers makes durable what the targets had at the comparison. This target has got only the newest version of
+// each stripe. If the others lost that one, it would count as a holder of the older ones without having them.
+func (r *Resync) flushMembers(ctx context.Context, sl peer.Slot, ids []rfs.TargetID) error {
 	return parallel.Each(ids, len(ids), func(id rfs.TargetID) error {
-		if err := r.host.Flush(ctx, m, id, wire.FlagBackground); err != nil {
+		if err := r.host.Flush(ctx, sl.Map, id, wire.FlagBackground); err != nil {
 			return err
 		}
-		if now := r.host.Map().Target(id); now == nil || now.Since != m.Target(id).Since {
+		if !isSameRun(sl.Map, r.host.Map(), id) {
 			return fmt.Errorf("target %v has restarted since the comparison: %w", id, rfs.ErrUnavailable)
 		}
 		return nil

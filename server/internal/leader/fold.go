@@ -36,6 +36,10 @@ var ErrCannotFold = errors.New("stripe cannot be folded now")
 // The fold gets the tag of the last overlay that it includes. It has no new content, so it does not matter whether
 // readers see the fold or the overlays. If a step before the COMMIT fails, the fold is aborted.
 //
+// A member that is down may have an earlier fold of that tag with other bytes: the rest may have lost an overlay in a
+// power cut since, or got a TRIM. Its shard would then pass for a part of this fold, and spoil each rebuild. So while a
+// member is down, the fold's tag lies just above the overlay's, and contains the slot's epoch.
+//
 // A scheme with one parity shard also folds while that shard's target is down. The data targets then only merge their
 // own versions. The leader is one of them and does not see the others' overlays, so a member that asks for the fold
 // passes the tag of its last complete overlay as upTo.
@@ -98,6 +102,10 @@ func (f *folding) plan(ctx context.Context, upTo rfs.Tag) error {
 		return err
 	}
 	floor := peer.MaxTag(upTo, lastOverlay(vs)) // newer writes may still be in flight
+	isDegraded := len(f.Targets) < len(f.Slot.Members)
+	if isDegraded {
+		floor = rfs.Tag{HLC: floor.HLC + 1, Seq: uint32(f.Slot.Epoch)}
+	}
 	if vs, err = f.settleUpTo(ctx, floor); err != nil {
 		return err
 	}
@@ -111,6 +119,9 @@ func (f *folding) plan(ctx context.Context, upTo rfs.Tag) error {
 		return ErrCannotFold
 	}
 	f.id = stripe.ID{Tag: f.overlays[len(f.overlays)-1].Tag, Kind: wire.Full}
+	if isDegraded {
+		f.id.Tag = floor
+	}
 	if err := f.setLengths(); err != nil {
 		return err
 	}
