@@ -119,6 +119,34 @@ func TestASecondRestoreRepeatsNoNumber(t *testing.T) {
 	}
 }
 
+// The store of the second restore is made first, as if its host's clock were behind.
+func TestASecondRestoreWithAnEarlierClock(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *cluster) {
+		backup, aside := c.backup(), t.TempDir()
+		members, err := c.Admin().Meta.Members(t.Context())
+		c.ok(err)
+		early, err := replica.RestoreGroups(aside, nil, bytes.NewReader(backup.Bytes()), func(g uint32) bool { return g == 1 }, nil)
+		c.ok(err)
+		c.ok(errors.Join(early[0].Recover(members[0].Addr), early[0].Close()))
+		time.Sleep(5 * time.Second)
+		newBlock := func() rfs.InodeID {
+			fs, end := c.connect()
+			defer end()
+			c.write(fs, "/1/new", bigFile)
+			a, err := fs.Walk(t.Context(), "/1/new")
+			c.ok(err)
+			return a.Inode >> 32
+		}
+		c.restore(backup, 1)
+		used, store := newBlock(), replica.StoreDir(filepath.Join(c.Dir(), "meta1", "raft"), 1)
+		c.ok(errors.Join(c.StopMeta(0), os.RemoveAll(store), os.Rename(replica.StoreDir(aside, 1), store), c.StartMeta(t.Context(), 0)))
+		time.Sleep(10 * time.Second)
+		if c.ok(c.WaitSynced(t.Context())); newBlock() == used {
+			t.Errorf("block %d is used again", used)
+		}
+	})
+}
+
 func TestDamageInAFurtherGroupHasItsPath(t *testing.T) {
 	withGroups(t, func(t *testing.T, c *cluster) {
 		c.wantClean(12)

@@ -45,7 +45,7 @@ func (ss *sessions) listOwners(op *metapb.ListOwners) *metapb.Response {
 // maxEnded, so a daemon that is further behind gets the list of live sessions instead. mu is held.
 func (ss *sessions) tellEnded(h *metapb.Heartbeat, rep *metapb.HeartbeatReply) {
 	since, next := h.GetEndedSince(), ss.cluster.counters.nextEnded
-	first := max(next, maxEnded+1) - maxEnded
+	first := ss.firstEnded()
 	rep.EndedCursor = next
 	behind := max(since, 1) < first
 	switch {
@@ -67,6 +67,9 @@ func (ss *sessions) tellEnded(h *metapb.Heartbeat, rep *metapb.HeartbeatReply) {
 		}
 	}
 }
+
+// firstEnded returns the sequence number of the oldest end that the state lists. mu is held.
+func (ss *sessions) firstEnded() uint32 { return ss.cluster.counters.nextEnded - uint32(len(ss.ended)) }
 
 // HeartbeatReply returns the answer to a daemon's heartbeat.
 func (ss *sessions) HeartbeatReply(h *metapb.Heartbeat, lease time.Duration) *metapb.HeartbeatReply {

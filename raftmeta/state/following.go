@@ -82,6 +82,9 @@ func (s *Machine) follow(t *Tx, op *grouppb.Followed) *metapb.Response {
 		}
 	}
 	self.Serves = self.GetServes() || op.GetServes()
+	if s.cluster.has(placement.Version9) {
+		self.Recoveries = max(self.GetRecoveries(), op.GetRecoveries())
+	}
 	if owners := op.GetOwners(); owners != nil {
 		s.accounts.followOwners(t, owners.GetAll())
 		self.OwnersLimited = owners.GetIndex()

@@ -98,11 +98,13 @@ func (gs *groups) leap(t *Tx, next uint64) uint64 {
 	return gs.skipLent(next + numberLeap)
 }
 
-// noteRecovery makes a further group tell the first one of its recovery. The time makes the number rise also if the
-// same backup was restored before.
+// noteRecovery makes a further group tell the first one of its recovery. The time makes the number differ also if
+// the same backup was restored before. If it is then too low, the group raises it before it serves.
 func (gs *groups) noteRecovery(t *Tx, now time.Time) {
 	self := proto.CloneOf(gs.self)
-	self.Recoveries, self.Serves = max(self.GetRecoveries()+1, uint32(now.Unix())), false
+	const spread = 1 << 12 // for a backup whose number is ahead of the clock
+	seconds := uint32(now.Unix())
+	self.Recoveries, self.Serves = max(self.GetRecoveries()+1+seconds%spread, seconds), false
 	gs.putSelf(t, self)
 }
 

@@ -244,7 +244,7 @@ func (s groupView) NewsFor(r *grouppb.Report, fenced uint32) *grouppb.News {
 // endedFor returns News.ended and News.ended_cursor. mu is held.
 func (ss *sessions) endedFor(r *grouppb.Report, fenced uint32) (ended []uint32, cursor uint32) {
 	since, next := r.GetEndedSince(), ss.cluster.counters.nextEnded
-	first := max(next, maxEnded+1) - maxEnded
+	first := ss.firstEnded()
 	cursor = max(min(fenced, next), since) // a new leader knows of no fences yet
 	if cursor < first || since != 0 && (since < first || since > next) {
 		return nil, 0

@@ -1,6 +1,8 @@
 package state
 
 import (
+	"time"
+
 	"rfs"
 	"rfs/internal/base/hlc"
 	"rfs/placement"
@@ -25,7 +27,10 @@ const (
 // of the skipped inode numbers it queues for the cleaner, which deletes any bytes written under them. clock is the
 // current time. It also keeps the old state from freeing, or vouching for, what may have changed since.
 func (s *Machine) Leap(t *Tx, index, lost, clock uint64) {
-	t.index = index
+	now := hlc.Time(clock)
+	if t.index = index; lost == 0 && s.cluster.has(placement.Version9) {
+		s.endRestoredSessions(t, now)
+	}
 	c := &s.cluster.counters
 	if c.NextInode = s.cluster.groups.ownFrom(c.NextInode, 0); s.cluster.has(placement.Version8) {
 		// Another group may have the next block.
@@ -36,7 +41,6 @@ func (s *Machine) Leap(t *Tx, index, lost, clock uint64) {
 	}
 	s.skipNumbers(t)
 	s.cluster.seeClock(clock)
-	now := hlc.Time(clock)
 	s.grantReprieve(t, now)
 	t.voidAllHashes()
 	s.intents.dropMakes(t)
@@ -52,6 +56,34 @@ func (s *Machine) skipNumbers(t *Tx) {
 	c.NextInode = s.cluster.groups.leap(t, c.NextInode)
 	c.NextSession += sessionLeap
 	c.NextMember += MemberLeap
+	if s.cluster.groups.self == nil && s.cluster.has(placement.Version9) {
+		s.sessions.skipEnds(t)
+	}
+}
+
+// skipEnds puts the cursors of all daemons and further groups out of date. They then ask which sessions live, and so
+// learn of those that the state has forgotten.
+func (ss *sessions) skipEnds(t *Tx) {
+	for n := range ss.ended {
+		t.del(keyOf(t.half, kEnded).u32(n))
+	}
+	clear(ss.ended)
+	ss.cluster.counters.nextEnded += uint32(len(ss.live)) + sessionLeap
+	ss.fenceBelow = ss.cluster.counters.nextEnded
+}
+
+// endRestoredSessions ends the sessions of a backup, whose clients have grants and numbers that the state does not know.
+// It deletes nothing under their reserved numbers, since a newer backup may have such files. A further group leaves the
+// ends to the first.
+func (s *Machine) endRestoredSessions(t *Tx, now time.Time) {
+	op := &metapb.EndSession{Expired: true}
+	for id, l := range s.sessions.live {
+		s.sessions.dropNumbers(t, id, l)
+		l.numbers, op.Sessions = nil, append(op.Sessions, uint32(id))
+	}
+	if s.cluster.groups.self == nil {
+		s.Apply(t, t.index, &metapb.Command{Time: now.UnixNano(), Op: &metapb.Command_EndSession{EndSession: op}})
+	}
 }
 
 // dropMakes forgets the borders that were being made. One whose client is gone would be removed again, with all the
@@ -78,13 +110,13 @@ func (t *Tx) voidAllHashes() {
 func (s *Machine) AdoptMap(t *Tx, index uint64, choose func(own *placement.Map) (_ *placement.Map, missed int)) {
 	own, c := s.cluster.cmap, &s.cluster.counters
 	m, missed := choose(own)
-	for range missed {
-		s.skipNumbers(t)
-	}
 	if m.Version > own.Version {
 		s.Apply(t, index, &metapb.Command{Op: &metapb.Command_RaiseVersion{RaiseVersion: &metapb.RaiseVersion{
 			Version: uint32(m.Version), MapEpoch: uint32(own.Epoch), NextSession: c.NextSession, NextMember: c.NextMember,
 		}}})
+	}
+	for range missed {
+		s.skipNumbers(t)
 	}
 	s.cluster.mapHistory = codec.NewMapHistory(m)
 	s.queue.followMap(t, s.cluster.setMap(t, m))

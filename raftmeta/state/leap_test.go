@@ -69,3 +69,30 @@ func TestARestoredTableHearsThatAGroupIsOpen(t *testing.T) {
 		t.Errorf("the table is %v", table)
 	}
 }
+
+func TestARestoreDeletesNothingOfItsSessions(t *testing.T) {
+	f := newFS(t)
+	f.want(f.do(f.id, &metapb.Command{Op: &metapb.Command_Delegate{Delegate: &metapb.Delegate{Numbers: 8}}}), wire.StatusOK)
+	f.offline(func(tx *Tx, index uint64) { f.s.Leap(tx, index, 0, 0) })
+	if now := f.s.Summary(); now.Purges+now.Sessions != 0 {
+		t.Errorf("%d deletions are queued, and %d sessions live", now.Purges, now.Sessions)
+	}
+}
+
+func TestForgottenSessionsEndEverywhere(t *testing.T) {
+	f := newFS(t)
+	forgotten, cursor := f.s.cluster.counters.NextSession, f.s.cluster.counters.nextEnded
+	f.offline(func(tx *Tx, index uint64) { f.s.Leap(tx, index, 0, 0) })
+	rep := f.s.sessions.HeartbeatReply(&metapb.Heartbeat{EndedSince: cursor, TakesOpen: true}, 0)
+	if rep.GetEndedBelow() <= forgotten || len(rep.GetOpen()) != len(f.s.sessions.live) {
+		t.Errorf("a daemon hears %v", rep)
+	}
+	if _, next := f.s.sessions.endedFor(&grouppb.Report{EndedSince: cursor}, rep.GetEndedCursor()); next != 0 {
+		t.Errorf("a further group goes on with the cursor %d", next)
+	}
+	for fenced, want := range map[uint32]int{cursor: 0, rep.GetEndedCursor(): 1} {
+		if ended, _ := f.s.sessions.endedFor(&grouppb.Report{Joined: []uint32{forgotten}}, fenced); len(ended) != want {
+			t.Errorf("with fences below %d, it ends the sessions %v", fenced, ended)
+		}
+	}
+}

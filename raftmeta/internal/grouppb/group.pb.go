@@ -1388,6 +1388,7 @@ type Followed struct {
 	Serves        bool                   `protobuf:"varint,7,opt,name=serves,proto3" json:"serves,omitempty"`
 	StockKeep     *int64                 `protobuf:"varint,20,opt,name=stock_keep,json=stockKeep,proto3,oneof" json:"stock_keep,omitempty"` // as in metapb.SetStock
 	Bounds        *metapb.Policy         `protobuf:"bytes,24,opt,name=bounds,proto3" json:"bounds,omitempty"`                               // the root's policy, without what applies to the root alone
+	Recoveries    uint32                 `protobuf:"varint,25,opt,name=recoveries,proto3" json:"recoveries,omitempty"`                      // raises Self.recoveries; since cluster version 9
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1483,6 +1484,13 @@ func (x *Followed) GetBounds() *metapb.Policy {
 		return x.Bounds
 	}
 	return nil
+}
+
+func (x *Followed) GetRecoveries() uint32 {
+	if x != nil {
+		return x.Recoveries
+	}
+	return 0
 }
 
 type OwnerLimits struct {
@@ -3035,7 +3043,7 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\afreeing\x18\x19 \x01(\bR\afreeing\"D\n" +
 	"\x05Calls\x12\x16\n" +
 	"\x06groups\x18\x01 \x03(\rR\x06groups\x12#\n" +
-	"\rtable_version\x18\x02 \x01(\x04R\ftableVersion\"\xe1\x02\n" +
+	"\rtable_version\x18\x02 \x01(\x04R\ftableVersion\"\x81\x03\n" +
 	"\bFollowed\x12\x10\n" +
 	"\x03map\x18\x01 \x01(\fR\x03map\x12%\n" +
 	"\x0emap_difference\x18\x02 \x01(\fR\rmapDifference\x12\x16\n" +
@@ -3046,7 +3054,10 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\x06serves\x18\a \x01(\bR\x06serves\x12\"\n" +
 	"\n" +
 	"stock_keep\x18\x14 \x01(\x03H\x00R\tstockKeep\x88\x01\x01\x12*\n" +
-	"\x06bounds\x18\x18 \x01(\v2\x12.rfs.metapb.PolicyR\x06boundsB\r\n" +
+	"\x06bounds\x18\x18 \x01(\v2\x12.rfs.metapb.PolicyR\x06bounds\x12\x1e\n" +
+	"\n" +
+	"recoveries\x18\x19 \x01(\rR\n" +
+	"recoveriesB\r\n" +
 	"\v_stock_keep\"H\n" +
 	"\vOwnerLimits\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12#\n" +

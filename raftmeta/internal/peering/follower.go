@@ -12,6 +12,7 @@ import (
 
 	"rfs"
 	"rfs/internal/base/pause"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/internal/grouppb"
@@ -239,11 +240,16 @@ func (f *follower) copyNews(ctx context.Context, self *grouppb.Self, news *group
 		if _, err := codec.Advance(have, op.GetMapDifference()); err != nil || !self.GetServes() {
 			op.Map, op.MapDifference = codec.EncodeMap(m), nil
 		}
+		have = m
 	}
 	if len(entry.GetBlocks()) > len(self.GetBlocks()) {
 		op.Blocks = entry.GetBlocks()
 	}
-	op.Serves = !self.GetServes() && sessions == 0
+	// The first group has missed this recovery if an earlier one had a later clock.
+	if !self.GetServes() && self.GetRecoveries() < entry.GetRecoveries() && have.Has(placement.Version9) {
+		op.Recoveries = entry.GetRecoveries() + 1
+	}
+	op.Serves = !self.GetServes() && sessions == 0 && op.GetRecoveries() == 0
 	if proto.Size(op) == 0 {
 		return nil
 	}
