@@ -256,6 +256,8 @@ func (c *checker) findEmpty(ctx context.Context, part rfs.InodeRange) {
 		}
 		if err == nil && a.Change == x.change && !a.Writers {
 			c.report.add(&Finding{Kind: NoData, Inode: x.id, Have: x.size - x.holes})
+		} else if x.filled > 0 {
+			c.findVanished(ctx, x)
 		}
 	}
 }

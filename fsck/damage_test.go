@@ -307,6 +307,25 @@ func TestAStripeVanishesBetweenExtents(t *testing.T) {
 	})
 }
 
+func TestAStripeOfAnOpenFileVanishes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ctx := startClusterOf(t, "", 4), t.Context()
+		fs, end := c.connect()
+		defer end()
+		for path, stripes := range map[string]int{"/long": 3, "/short": 1} {
+			f, err := fs.CreatePath(ctx, path, attr.CreateSpec{Mode: 0o644}, client.OpenWrite)
+			c.ok(err)
+			defer f.Close(ctx)
+			_, err = f.WriteAt(ctx, bytes.Repeat([]byte("x"), stripes*stripeSize), 0)
+			c.ok(errors.Join(err, f.Sync(ctx)))
+			a, err := fs.Walk(ctx, path)
+			c.ok(err)
+			c.loseShards(a.Object(), a.Layout, 0, int(a.Layout.K+a.Layout.M))
+		}
+		c.finds(false, "lost /long", "lost /short")
+	})
+}
+
 func TestAReadersMarkReachesTheSharers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startSharing(t, "")

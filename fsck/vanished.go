@@ -34,36 +34,37 @@ func (n *inode) see(stripe uint32) {
 	}
 }
 
-// findVanished reports the stripes of a file that no target has, unless the file is being changed.
+// findVanished reports the stripes of a file that no target has.
 func (c *checker) findVanished(ctx context.Context, x *inode) {
-	a, ok := c.unchanged(ctx, x)
+	a, err := c.cfg.Meta.GetattrLazy(ctx, x.id)
 	f := &Finding{Kind: Lost, Inode: x.id}
-	for i := uint32(0); ok && i < x.filled && f.Stripes < int(x.filled-x.seen) && ctx.Err() == nil; i++ {
-		if c.hasVanished(ctx, a.Layout, a.Object(), i) {
-			f.addStripe(int64(i) * a.Layout.StripeSize())
+	for i := uint32(0); err == nil && i < min(x.filled, filledStripes(&a)) && f.Stripes < int(x.filled-x.seen); i++ {
+		// The answer counts only if the file is the same before and after it: a writer may truncate and fill it again.
+		for try := 0; try < maxChanges && i < filledStripes(&a) && c.hasVanished(ctx, a.Layout, a.Object(), i); try++ {
+			before := a.Change
+			if a, err = c.cfg.Meta.GetattrLazy(ctx, x.id); err == nil && a.Change == before {
+				f.addStripe(int64(i) * a.Layout.StripeSize())
+				break
+			}
 		}
 	}
-	c.reportVanished(ctx, x, f)
+	if f.Stripes > 0 && err == nil {
+		c.report.add(f)
+	}
 }
+
+// maxChanges is how often findVanished asks for a stripe of a file that changes all the time.
+const maxChanges = 8
 
 // unchanged returns the attributes of a file, and whether it is as the check has read it.
 func (c *checker) unchanged(ctx context.Context, x *inode) (attr.Attr, bool) {
 	a, err := c.cfg.Meta.GetattrLazy(ctx, x.id)
-	return a, err == nil && a.Change == x.change && !a.Writers && filledStripes(&a) == x.filled
+	return a, err == nil && a.Change == x.change && filledStripes(&a) == x.filled
 }
 
 func (f *Finding) addStripe(off int64) {
 	if f.Stripes++; f.Stripes == 1 {
 		f.Offset = off
-	}
-}
-
-func (c *checker) reportVanished(ctx context.Context, x *inode, f *Finding) {
-	if f.Stripes == 0 {
-		return
-	}
-	if _, ok := c.unchanged(ctx, x); ok {
-		c.report.add(f)
 	}
 }
 
@@ -146,8 +147,11 @@ func (c *checker) findVanishedBetween(ctx context.Context, x *inode) {
 		}
 		return true
 	})
-	if ok {
-		c.reportVanished(ctx, x, f)
+	if !ok || f.Stripes == 0 {
+		return
+	}
+	if _, ok := c.unchanged(ctx, x); ok {
+		c.report.add(f)
 	}
 }
 
