@@ -32,6 +32,7 @@ func (fs *fileSystem) Create(cancel <-chan struct{}, in *fuse.CreateIn, name str
 	}
 	fs.retries.end(in.Pid)
 	fs.writers.note(c, a.Inode)
+	fs.moves.Made(in.Pid, a.Inode)
 	fs.fillEntry(&out.EntryOut, &a, 0)
 	fs.sizes.noteAccess(&a)
 	h := &file{File: f, opener: c.user(), closed: fs.times.KeepNew(&a)}

@@ -132,6 +132,7 @@ func (fs *fileSystem) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Op
 	fs.retries.end(in.Pid)
 	if in.Flags&unix.O_ACCMODE != unix.O_RDONLY {
 		fs.writers.note(c, node(in.NodeId))
+		fs.moves.Made(in.Pid, node(in.NodeId))
 	}
 	fs.opened(c, &file{File: f, opener: c.user()}, false, in.Flags, out)
 	return fuse.OK

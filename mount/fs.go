@@ -18,6 +18,7 @@ import (
 	"rfs/internal/observe/trace"
 	"rfs/mount/internal/broadcast"
 	"rfs/mount/internal/controlserver"
+	"rfs/mount/internal/moves"
 	"rfs/raftmeta/attr"
 )
 
@@ -66,6 +67,7 @@ type fileSystem struct {
 	users   threadUsers
 	job     uint32 // the session's, as in fair.Key
 	writers writers
+	moves   moves.Table
 	readers threadProcesses
 	callers callers
 	limited limitedCalls

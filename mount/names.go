@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/client"
 	"rfs/mount/internal/controlserver"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
@@ -70,6 +71,9 @@ func (fs *fileSystem) remove(op string, cancel <-chan struct{}, h *fuse.InHeader
 	c := fs.begin(op, cancel, h)
 	defer c.end()
 	found, err := fs.found(c, name)
+	if err == nil {
+		err = fs.moves.BeforeRemoval(c, h.Pid, fs.syncCopy)
+	}
 	if err != nil {
 		return c.status(err)
 	}
@@ -157,6 +161,9 @@ func (fs *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, ne
 		}
 	}
 	fs.retries.end(in.Pid)
+	if errors.Is(err, rfs.ErrCrossDevice) {
+		fs.moves.Begin(in.Pid)
+	}
 	if err == nil {
 		fs.nodes.renamed(dentries.Inode, in.NodeId, in.Newdir)
 		if in.Flags&unix.RENAME_EXCHANGE != 0 {
@@ -170,6 +177,18 @@ func (fs *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, ne
 		fs.removed.Store(uint64(old.Inode), old)
 	}
 	return c.status(err)
+}
+
+// syncCopy makes a file durable, unless it has been removed.
+func (fs *fileSystem) syncCopy(ctx context.Context, file rfs.InodeID) error {
+	f, err := fs.c.Open(ctx, file, client.OpenRead)
+	if err == nil {
+		return cmp.Or(f.Sync(ctx), f.Close(ctx))
+	}
+	if isGone(err) { // this fails if its creation was lost
+		return fs.c.SyncDir(ctx, file)
+	}
+	return err
 }
 
 // inodeAt returns the inode that a name refers to, or 0. The rename itself reports any error.
