@@ -74,6 +74,7 @@ type service interface {
 	PackFiles(files []session.PackedFile) map[rfs.InodeID]bool
 	DelayNames() (end func())
 	Precede(ctx context.Context, ino rfs.InodeID) error
+	SettleOthers(ctx context.Context, dir rfs.InodeID) error
 
 	// files that are written anew (overwrite.go)
 	Empty(ino rfs.InodeID, stripes uint32) (attr.Attr, bool)
@@ -162,6 +163,11 @@ func (onlyMeta) LearnLimits(context.Context, attr.Accounts)                   {}
 func (onlyMeta) Grow(context.Context, rfs.InodeID, int64, func() int64) error { return nil }
 func (onlyMeta) For(rfs.InodeID) *session.Client                              { return nil }
 func (onlyMeta) Unreported() []rfs.InodeID                                    { return nil }
+
+func (m onlyMeta) SettleOthers(ctx context.Context, dir rfs.InodeID) error {
+	_, _, err := m.Readdir(ctx, dir, 0, 1, false)
+	return err
+}
 
 func (onlyMeta) Overwrite(rfs.InodeID, attr.OpenMode) (attr.OpenResult, rfs.InodeID) {
 	return attr.OpenResult{}, 0

@@ -165,6 +165,16 @@ func (fs *FS) SyncDir(ctx context.Context, dir rfs.InodeID) error {
 	return fs.meta.Settle(ctx, dir)
 }
 
+// SyncNames is SyncDir for the changes of all clients, as fsync(2) of a directory needs it.
+func (fs *FS) SyncNames(ctx context.Context, dir rfs.InodeID) error {
+	ctx, done := fs.work.Call(ctx)
+	defer done()
+	if err := fs.meta.Settle(ctx, dir); err != nil {
+		return err
+	}
+	return fs.meta.SettleOthers(ctx, dir)
+}
+
 // Rename moves a name. Unless flags say otherwise, it replaces a file or empty directory at the new name. Concurrent
 // opens of the new name always find a file.
 func (fs *FS) Rename(ctx context.Context, dir rfs.InodeID, name string, newDir rfs.InodeID, newName string, flags attr.RenameFlags) error {

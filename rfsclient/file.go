@@ -175,11 +175,11 @@ func (f *File) Truncate(size int64) error {
 }
 
 // Sync returns when the file's bytes are on the disks of the targets, and its size and name are durable. That includes
-// bytes that other clients wrote. Sync of a directory makes this Client's changes of its names durable.
+// bytes that other clients wrote. Sync of a directory makes all clients' changes of its names durable.
 func (f *File) Sync() error {
 	return f.call("sync", func() error {
 		if f.data == nil {
-			return f.c.files.SyncDir(f.c.ctx, f.inode)
+			return f.c.files.SyncNames(f.c.ctx, f.inode)
 		}
 		return f.data.Sync(f.c.ctx)
 	})

@@ -18,6 +18,15 @@ func (c *Client) Settle(ctx context.Context, ino rfs.InodeID) error {
 	return c.For(ino).backlog.Flush(ctx, ino)
 }
 
+// SettleOthers returns when the service has the changes that other clients have made to the names of a directory.
+func (c *Client) SettleOthers(ctx context.Context, dir rfs.InodeID) error {
+	c, err := c.in(ctx, dir)
+	if err == nil && !attr.IsSnapshot(dir) {
+		err = c.names.SettleOthers(ctx, dir)
+	}
+	return inode("sync", dir, err)
+}
+
 // Precede waits until the service has the client's earlier changes, so that a file's next bytes cannot survive a crash
 // without them. It need not wait for a file whose creation is unreported, because that is queued behind those changes.
 func (c *Client) Precede(ctx context.Context, ino rfs.InodeID) error {

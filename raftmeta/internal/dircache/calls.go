@@ -2,6 +2,7 @@ package dircache
 
 import (
 	"context"
+	"errors"
 
 	"rfs"
 	"rfs/raftmeta/attr"
@@ -90,6 +91,19 @@ func (c *Cache) Readdir(ctx context.Context, dir rfs.InodeID, cookie uint64, lim
 		return nil, false, err
 	}
 	return c.lister.readdir(ctx, dir, cookie, limit, plus)
+}
+
+// SettleOthers makes other sessions report their changes of a directory's names. A listing does that. There are none
+// while this session has a delegation that is not joint, or once the directory is removed.
+func (c *Cache) SettleOthers(ctx context.Context, dir rfs.InodeID) error {
+	if c.reader.excludesWriters(dir) {
+		return nil
+	}
+	_, _, err := c.lister.readdir(ctx, dir, 0, 1, false)
+	if errors.Is(err, rfs.ErrStale) || errors.Is(err, rfs.ErrNotFound) {
+		return nil
+	}
+	return err
 }
 
 // Entries returns the entries of the given names in a directory, with their attributes. It always asks the service.

@@ -310,3 +310,23 @@ func testTheLastOneHasTheDirectoryAlone(t *testing.T) {
 		t.Errorf("%d requests for 500 files", j.requests()-before)
 	}
 }
+
+func TestASyncCoversTheNamesOfOtherClients(t *testing.T) {
+	for _, makers := range []int{1, 2} {
+		synctest.Test(t, func(t *testing.T) {
+			j := uncrowded(t, 2)
+			maker, syncer := j.clients[0], j.clients[1]
+			j.clients = j.clients[:makers]
+			j.makeFiles(200)
+			defer maker.DelayNames()()
+			made := metatest.Must[attr.Attr](t)(j.make(maker, fileOf(0, j.made)))
+			if !maker.backlog.Waits(made.Inode) {
+				t.Fatal("the name was reported at once")
+			}
+			err := syncer.SettleOthers(t.Context(), j.dir)
+			if synctest.Wait(); err != nil || maker.backlog.Waits(made.Inode) {
+				t.Errorf("%d makers: the name is not reported: %v", makers, err)
+			}
+		})
+	}
+}

@@ -55,6 +55,14 @@ func (rd *reader) getattrHere(ino rfs.InodeID) (a attr.Attr, known bool) {
 	return a, false
 }
 
+// excludesWriters reports whether a delegation keeps all other sessions from changing a directory.
+func (rd *reader) excludesWriters(dir rfs.InodeID) bool {
+	rd.mu.Lock()
+	defer rd.mu.Unlock()
+	d := rd.table.dir(dir)
+	return d != nil && d.joint == nil && rd.service.LeaseHolds()
+}
+
 // readlinkHere returns the target of a symbolic link, or "" if it is unknown.
 func (rd *reader) readlinkHere(ino rfs.InodeID) string {
 	rd.mu.Lock()
