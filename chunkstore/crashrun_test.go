@@ -235,6 +235,9 @@ func (r *crashRun) verify(p crashPoint, rebuild bool) (err error) {
 	if s.Recovery().Clean && !p.closed {
 		return errors.New("clean after a crash")
 	}
+	if s.Recovery().Cut {
+		return errors.New("a file counts as cut short")
+	}
 	// A discard and new versions destroy the blocks that recovery takes for free.
 	err = s.DiscardNow()
 	for i, n := range []int{1, 4096, 40_000, 9000} {

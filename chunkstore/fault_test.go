@@ -247,7 +247,7 @@ func TestCutSegment(t *testing.T) {
 	cutFile(t, d, "/target/segments/00000000.head", 10*256)
 	cutFile(t, d, "/target/segments/00000000.data", 15*4096)
 	s = storetest.Reopen(t, o)
-	if st, err := s.ScrubState(); err != nil || !st.Asked || !s.Recovery().Cut {
+	if st, err := s.ScrubState(); err != nil || !st.Asked || !st.Rebuilt || !s.Recovery().Cut {
 		t.Errorf("%+v, %v", st, err)
 	}
 	if r, err := s.Scrub(chunkstore.ScrubPlace{}, 1<<30); err != nil || len(r.Bad) != 5 {

@@ -249,11 +249,33 @@ func (s *Store) openIndex(dir string, create bool) (err error) {
 	for i := range o.Levels {
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 	}
+	if err := s.syncManifests(dir); err != nil {
+		return err
+	}
 	s.db, err = pebble.Open(s.path(dir), o)
 	if failed := s.usable(); failed != nil && err == nil {
 		err, s.db = errors.Join(failed, s.db.Close()), nil
 	}
 	return err
+}
+
+// syncManifests flushes what a killed process may have left of Pebble's last edit in the page cache. Pebble deletes
+// tables on the word of that edit, and the store reuses its log.
+func (s *Store) syncManifests(dir string) error {
+	names, _ := s.o.FS.List(s.path(dir)) // Pebble reports a missing index
+	for _, name := range names {
+		if !strings.HasPrefix(name, "MANIFEST-") {
+			continue
+		}
+		f, err := s.o.FS.Open(s.path(dir+"/"+name), vfs.ReadWrite)
+		if err == nil {
+			err = errors.Join(f.Sync(), f.Close(), s.o.FS.SyncDir(s.path(dir)))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // indexLog is Pebble's logger. An error that is fatal to Pebble (it cannot write its log or manifest) fails only the

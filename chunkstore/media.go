@@ -64,11 +64,15 @@ func (s *Store) salvage(name string, p []byte, off int64, lost func(at int64, wh
 	block := alignedBytes(blockSize)
 	for at := off - off%blockSize; len(p) > 0; at += blockSize {
 		err := s.readBlock(name, block, at)
-		if why := err; vfs.BadMedia(why) {
-			clear(block)
-			if err = s.selfTest(); err == nil {
-				err = lost(at, why)
+		if vfs.BadMedia(err) {
+			if err := s.selfTest(); err != nil {
+				return err
 			}
+			err = s.readBlock(name, block, at) // the whole disk may have been away until the test
+		}
+		if vfs.BadMedia(err) {
+			clear(block)
+			err = lost(at, err)
 		}
 		if err != nil {
 			return err

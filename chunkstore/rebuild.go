@@ -57,7 +57,7 @@ func Rebuild(ctx context.Context, o Options, progress func(done, total int64)) (
 	err = s.db.Close()
 	s.db = nil
 	if err == nil {
-		err = s.askScrub(true)
+		err = s.askScrub()
 	}
 	if err == nil {
 		err = s.swapIndex()

@@ -198,8 +198,8 @@ type ScrubState struct {
 	Done []ScrubSpan `json:"done,omitempty"`
 	// Found lists the most recently found bad versions, oldest first.
 	Found []ScrubFinding `json:"found"`
-	// Rebuilt means that the target may lack shards because its index was rebuilt. Rebuild sets it and requests a
-	// pass, and it is cleared when that pass ends.
+	// Rebuilt means that the target may lack shards, because its index was rebuilt or a file was cut short. The server
+	// clears it once the target is in sync.
 	Rebuilt bool `json:"rebuilt,omitempty"`
 }
 
@@ -251,12 +251,12 @@ func (s *Store) SetScrubState(st *ScrubState) error {
 }
 
 // askScrub requests an immediate full scrub for when the target is next served, because some data may be lost.
-func (s *Store) askScrub(rebuilt bool) error {
+func (s *Store) askScrub() error {
 	st, err := s.ScrubState()
 	if err != nil {
 		s.log.Warn("state of the scrub cannot be read: it begins anew", "err", err)
 	}
 	st.Begin(time.Now(), true)
-	st.Rebuilt = rebuilt
+	st.Rebuilt = true
 	return s.SetScrubState(&st)
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -97,14 +98,14 @@ func (s *Store) openSegments(refill bool) error {
 	}
 	n := uint32(0)
 	for _, name := range names {
+		if strings.HasSuffix(name, unfinished) {
+			_ = s.o.FS.Remove(s.path(segmentsDir + "/" + name)) // or else the next segment replaces it
+		}
 		if !strings.HasSuffix(name, ".data") {
 			continue
 		}
 		for refill && segmentsDir+"/"+name > dataName(n) {
-			if err := s.o.FS.Remove(s.path(headName(n))); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return diskError("rebuild", err)
-			}
-			if err := s.addSegment(s.id.Format == 1); err != nil {
+			if err := s.refillSegment(n); err != nil {
 				return err
 			}
 			n++
@@ -122,12 +123,23 @@ func (s *Store) openSegments(refill bool) error {
 	if s.id.Format == 1 {
 		return nil
 	}
-	cut, err := s.openSums()
-	if cut {
-		s.log.Warn("file of checksums was cut short")
-		s.recovery.Cut = true
+	if _, err := s.o.FS.Stat(s.path(sumsName)); n > 0 && errors.Is(err, fs.ErrNotExist) {
+		if err := s.noteCut(sumsName); err != nil {
+			return err
+		}
 	}
-	return err
+	return s.openSums()
+}
+
+// refillSegment puts an empty segment in the place of a missing one.
+func (s *Store) refillSegment(n uint32) error {
+	if err := s.noteCut(dataName(n)); err != nil {
+		return err
+	}
+	if err := s.o.FS.Remove(s.path(headName(n))); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return diskError("rebuild", err)
+	}
+	return s.addSegment(s.id.Format == 1)
 }
 
 // addSegment opens the files of the next segment, and creates any that is missing. All are missing for a new segment.
@@ -140,31 +152,21 @@ func (s *Store) addSegment(withHead bool) (err error) {
 		}
 	}()
 	if s.sums != nil {
-		if _, err := extend(s.sums.buffered, s.sumsOffset(g.id+1), s.sparse, s.sums.sync); err != nil {
+		if err := extend(s.sums.buffered, s.sumsOffset(g.id+1), s.sparse, s.sums.sync); err != nil {
 			return err
 		}
 	}
 	var f vfs.File
-	var madeHead, cut bool
 	if withHead {
-		if f, madeHead, g.headCut, err = s.openSized(headName(g.id), int64(s.segmentBlocks())*slotSize, true); err != nil {
+		if f, _, g.headCut, err = s.openSized(headName(g.id), int64(s.segmentBlocks())*slotSize, true); err != nil {
 			return err
 		}
 		g.head = bufferedFile(headName(g.id), f)
 	}
-	if f, g.made, cut, err = s.openSized(dataName(g.id), s.id.SegmentSize, s.sparse); err != nil {
+	if f, g.made, _, err = s.openSized(dataName(g.id), s.id.SegmentSize, s.sparse); err != nil {
 		return err
 	}
 	g.data = s.newBlockFile(dataName(g.id), f)
-	if cut || g.headCut {
-		s.log.Warn("segment was cut short", "segment", g.id, "data", cut, "headers", g.headCut)
-		s.recovery.Cut = true
-	}
-	if madeHead || g.made {
-		if err := s.o.FS.SyncDir(s.path(segmentsDir)); err != nil {
-			return err
-		}
-	}
 	s.measureHoles(g)
 	segs := append(*s.segs.Load(), g) // readers of the old slice never look beyond its length
 	s.segs.Store(&segs)
@@ -175,38 +177,64 @@ func (s *Store) addSegment(withHead bool) (err error) {
 // openSized opens or creates a file, and extends it to size. The result cut reports that an existing file was too
 // short.
 func (s *Store) openSized(name string, size int64, sparse bool) (f vfs.File, made, cut bool, err error) {
-	f, err = s.o.FS.Open(s.path(name), vfs.ReadWrite)
-	if errors.Is(err, fs.ErrNotExist) {
-		made = true
-		f, err = s.o.FS.Create(s.path(name))
+	info, err := s.o.FS.Stat(s.path(name))
+	if made = errors.Is(err, fs.ErrNotExist); made {
+		err = s.createSized(s.path(name), size, sparse)
+	} else if cut = err == nil && info.Size() < size; cut {
+		err = s.noteCut(name)
+	}
+	if err == nil {
+		f, err = s.o.FS.Open(s.path(name), vfs.ReadWrite)
 	}
 	if err != nil {
 		return nil, false, false, err
 	}
-	short, err := extend(f, size, sparse, f.Sync)
-	if err != nil {
-		f.Close()
-		if made {
-			_ = s.o.FS.Remove(s.path(name))
-		}
-		return nil, false, false, err
+	if err := extend(f, size, sparse, f.Sync); err != nil {
+		return nil, false, false, errors.Join(err, f.Close())
 	}
-	return s.files.Adopt(f, s.path(name), vfs.ReadWrite), made, short && !made, nil
+	return s.files.Adopt(f, s.path(name), vfs.ReadWrite), made, cut, nil
 }
 
-// extend makes a file at least size bytes long, durably, and reports whether it was shorter.
-func extend(f vfs.File, size int64, sparse bool, sync func() error) (short bool, err error) {
+// unfinished ends the name of a file until it has its size. A crash thus leaves nothing that looks cut short.
+const unfinished = ".tmp"
+
+func (s *Store) createSized(name string, size int64, sparse bool) error {
+	f, err := s.o.FS.Create(name + unfinished)
+	if err != nil {
+		return err
+	}
+	if err = cmp.Or(extend(f, size, sparse, f.Sync), f.Close()); err == nil {
+		err = s.o.FS.Rename(name+unfinished, name)
+	}
+	if err == nil {
+		err = s.o.FS.SyncDir(filepath.Dir(name))
+	}
+	if err != nil {
+		_, _ = s.o.FS.Remove(name+unfinished), s.o.FS.Remove(name)
+	}
+	return err
+}
+
+// noteCut records that a file has lost bytes, before the store hides that by giving it its size back.
+func (s *Store) noteCut(name string) error {
+	s.log.Warn("file is missing, or was cut short", "file", name)
+	s.recovery.Cut = true
+	return s.askScrub()
+}
+
+// extend makes a file at least size bytes long, durably.
+func extend(f vfs.File, size int64, sparse bool, sync func() error) error {
 	has, err := f.Size()
 	switch {
 	case err != nil || has >= size:
-		return false, err
+		return err
 	case sparse:
 		err = f.Truncate(size)
 	default:
 		err = f.Allocate(has, size-has)
 	}
 	if err != nil {
-		return true, err
+		return err
 	}
-	return true, sync()
+	return sync()
 }

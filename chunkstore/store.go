@@ -275,11 +275,6 @@ func Open(o Options) (_ *Store, err error) {
 	if err = s.markOpen(); err != nil {
 		return nil, err
 	}
-	if s.recovery.Cut {
-		if err = s.askScrub(false); err != nil {
-			return nil, err
-		}
-	}
 	s.log.Info("target opened", "id", s.id.Target, "format", s.id.Format, "clean", s.recovery.Clean, "same_boot", s.recovery.SameBoot,
 		"used", s.alloc.Used()*blockSize, "capacity", s.capacity, "verified", s.recovery.Verified, "lost", s.recovery.Lost)
 	if o.Upgrade {

@@ -24,16 +24,16 @@ func (s *Store) sumsOffset(segment uint32) int64 {
 	return int64(segment) * int64(s.segmentBlocks()) * sumSize
 }
 
-// openSums opens or creates the file, with room for all segments. It reports whether checksums may be missing.
-func (s *Store) openSums() (cut bool, err error) {
+// openSums opens or creates the file, with room for all segments.
+func (s *Store) openSums() error {
 	size := s.sumsOffset(uint32(len(*s.segs.Load())))
-	f, made, cut, err := s.openSized(sumsName, size, s.sparse)
+	f, _, _, err := s.openSized(sumsName, size, s.sparse)
 	if err != nil {
-		return false, diskError("open "+s.path(sumsName), err)
+		return diskError("open "+s.path(sumsName), err)
 	}
 	vfs.NoReadAhead(f) // a page has the checksums of 4 MiB
 	s.sums = s.newBlockFile(sumsName, f)
-	return cut || made && size > 0, nil
+	return nil
 }
 
 // salt turns checksums of r into their stored form, and back.

@@ -39,20 +39,17 @@ func (s *Store) Upgrade() error {
 	return nil
 }
 
-func (s *Store) createSums() (err error) {
+func (s *Store) createSums() error {
 	s.allocMu.Lock()
 	defer s.allocMu.Unlock()
 	if s.sums != nil {
 		return s.roomToConvert(0)
 	}
-	need := s.sumsOffset(uint32(len(*s.segs.Load())))
-	if st, err := s.o.FS.Stat(s.path(sumsName)); err == nil {
-		need = max(need-st.Size(), 0)
+	_ = s.o.FS.Remove(s.path(sumsName)) // an interrupted upgrade may have left one for fewer segments
+	if err := s.roomToConvert(s.sumsOffset(uint32(len(*s.segs.Load())))); err != nil {
+		return err
 	}
-	if err = s.roomToConvert(need); err == nil {
-		_, err = s.openSums()
-	}
-	return err
+	return s.openSums()
 }
 
 // roomToConvert returns an error unless the disk can spare n bytes. The upgrade and the conversion can wait, but a store

@@ -72,6 +72,8 @@ type Scrubber struct {
 
 	blocks, bad, repaired, settled atomic.Int64 // since New; for metrics
 
+	saving sync.Mutex // one Save runs at a time; taken before mu
+
 	mu      sync.Mutex // guards all below
 	plan    plan
 	damaged []chunkstore.BadVersion // found, and not yet recorded in plan
@@ -292,7 +294,11 @@ func (s *Scrubber) Rebuilt() bool { return s.rebuilt.Load() }
 
 // InSync records that the target has caught up. Versions that it receives from now on no longer count as lost with
 // its old index.
-func (s *Scrubber) InSync() { s.rebuilt.Store(false) }
+func (s *Scrubber) InSync() {
+	if s.rebuilt.Swap(false) {
+		s.Save() // or its next start would cost its slots a holder
+	}
+}
 
 // Restored records the versions that a target received from its peers after an index rebuild, and counts them as found
 // and repaired. This may overcount, because some of them may have been written while the target was down.
@@ -316,8 +322,11 @@ func (s *Scrubber) saveIfDue() {
 
 // Save persists the scrub's progress. After a restart, the scrub repeats the work done since the last Save.
 func (s *Scrubber) Save() {
+	s.saving.Lock()
+	defer s.saving.Unlock()
 	s.mu.Lock()
 	st := s.plan.ScrubState
+	st.Rebuilt = s.rebuilt.Load()
 	st.Found, st.Done = slices.Clone(st.Found), slices.Clone(st.Done)
 	s.saved, s.unsaved = time.Now(), false
 	s.mu.Unlock()
