@@ -38,7 +38,9 @@ func (s *Store) Commit(key rfs.ShardKey, tag rfs.Tag, kind Kind) error {
 	}
 	c := w.newChange()
 	c.setVersion(key, r)
-	s.noteComplete(c, tag)
+	if !r.fold() { // its tag names no write
+		s.noteComplete(c, tag)
+	}
 	if err := s.changeShard(key, r, c); err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
+	"rfs/placement"
 	"rfs/server/internal/heal"
 	"rfs/server/internal/leader"
 	"rfs/server/internal/peer"
@@ -209,11 +210,12 @@ func TestFoldWithoutParity(t *testing.T) {
 func TestTwoFoldsNeverShareATag(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTestCluster(t, "ec:2+1", 3)
+		c.meta.change(t, func(m *placement.Map) (*placement.Map, error) { return placement.RaiseVersion(m, placement.Version9) })
+		c.spread()
 		rng, model, away := rand.New(rand.NewPCG(1, 2)), c.model(), c.member(0)
 		c.full(one, [][]byte{random(rng, 100), random(rng, 100)}).send().commit().apply(model)
 		lost := c.partial(one, seg(0, 0, 50), random(rng, 50)).send().commit()
-		last := c.partial(one, seg(1, 60, 10), random(rng, 10)).send().commit()
-		last.apply(model)
+		c.partial(one, seg(1, 60, 10), random(rng, 10)).send().commit().apply(model)
 		if err := c.foldOn(c.member(2), one); err != nil {
 			t.Fatal(err)
 		}
@@ -222,7 +224,8 @@ func TestTwoFoldsNeverShareATag(t *testing.T) {
 		for pos := 1; pos < 3; pos++ {
 			d, key := c.member(pos), c.common(one, pos).Key
 			store := d.s.targets[d.id].store
-			if err := errors.Join(store.Drop(key, last.tag, chunkstore.Full), store.Drop(key, lost.tag, chunkstore.Partial)); err != nil {
+			fold, err := store.Versions(key)
+			if err := errors.Join(err, store.Drop(key, fold[0].Tag, chunkstore.Full), store.Drop(key, lost.tag, chunkstore.Partial)); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -84,7 +84,9 @@ func Decide(k int, forfeited bool, trimmed rfs.Tag, all []Copy) (missing []Copie
 		if !cs.has(Copy.isLive) {
 			continue
 		}
-		kept := Copies(all).where(func(c Copy) bool { return !c.isLive() && c.Tag == cs[0].Tag })
+		kept := Copies(all).where(func(c Copy) bool { // the version, or a fold that ends with it
+			return !c.isLive() && c.Tag.HLC == cs[0].Tag.HLC && c.Tag.Session == cs[0].Tag.Session
+		})
 		if !forfeited && len(kept) == 0 {
 			return nil, Hopeless
 		}
@@ -99,7 +101,7 @@ func Decide(k int, forfeited bool, trimmed rfs.Tag, all []Copy) (missing []Copie
 	return missing, Restorable
 }
 
-// byVersion groups the copies that are not trimmed, oldest first. A fold follows the overlay whose tag it has.
+// byVersion groups the copies that are not trimmed, oldest first. A fold follows its last overlay.
 func byVersion(all Copies, trimmed rfs.Tag) (versions []Copies) {
 	order := func(a, b Copy) int { return cmp.Or(a.Tag.Compare(b.Tag), cmp.Compare(b.Kind(), a.Kind())) }
 	all = all.where(func(c Copy) bool { return !c.Tag.Less(trimmed) })

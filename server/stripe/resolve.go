@@ -233,7 +233,10 @@ func (v *View) dropsFold(s state, trimmed rfs.Tag, held [][]Version) bool {
 	case v.whole() && (s.witness || !v.HolderAway):
 		return true
 	}
-	hasUntrimmedBase := func(vs []Version) bool { b := Base(vs); return b != nil && !b.Tag.Less(trimmed) }
+	hasUntrimmedBase := func(vs []Version) bool {
+		b := Base(vs)
+		return b != nil && !b.Tag.Less(trimmed) && b.Tag.HLC < s.version.Tag.HLC // and not the fold's next attempt
+	}
 	return !trimmed.IsZero() && v.Informed && !s.base && !slices.ContainsFunc(held, hasUntrimmedBase) &&
 		slices.ContainsFunc(held, func(vs []Version) bool { return holdsBelow(vs, s.version.ID) })
 }

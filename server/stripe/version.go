@@ -8,7 +8,7 @@ import (
 	"rfs/transport/wire"
 )
 
-// An ID names a version of a shard. A fold has the tag of the last overlay that it includes.
+// An ID names a version of a shard. A fold has the tag of the last overlay that it includes, or one with a higher Seq.
 type ID struct {
 	Tag  rfs.Tag
 	Kind wire.Kind

@@ -217,7 +217,7 @@ var errSuperseded = errors.New("a later change has replaced the write")
 
 // resendAll resends the copies of one slot in their original order.
 func (ts *Targets) resendAll(with Resender, list []*Copy, written map[rfs.InodeID]time.Time) {
-	again := map[uint32]bool{} // the Seq of each tag used for resending
+	again := map[uint64]bool{} // the clocks of the resent writes; a fold has that of its last overlay
 	for _, c := range list {
 		o, tag := ts.Object(c.ID, c.layout), ts.Tag() // writes that begin after the checks get higher tags
 		c.ResendClock = tag.HLC
@@ -230,12 +230,12 @@ func (ts *Targets) resendAll(with Resender, list []*Copy, written map[rfs.InodeI
 			top, err = o.newestTag(ts.work.Ctx, c.stripe)
 		}
 		// That waits until the slot has recovered. The file may have been removed meanwhile.
-		if needed = err == nil && (top.Less(c.tag) || top.Session == tag.Session && again[top.Seq]); needed {
+		if needed = err == nil && (top.Less(c.tag) || top.Session == tag.Session && again[top.HLC]); needed {
 			needed, err = with.Needed(ts.work.Ctx, c, written[c.ID])
 		}
 		if err == nil && needed {
-			again[tag.Seq] = true
 			err = c.resend(ts.work.Ctx, with, o, tag, written[c.ID])
+			again[tag.HLC], again[c.ResendClock] = true, true
 		}
 		if err != nil && !errors.Is(err, errSuperseded) && !errors.Is(err, rfs.ErrStale) && ts.work.Ctx.Err() == nil {
 			ts.log.Error("could not send a write again that the targets have lost", "inode", c.ID, "stripe", c.stripe, "err", err)
@@ -305,7 +305,9 @@ func (c *Copy) resend(ctx context.Context, with Resender, o *Object, tag rfs.Tag
 		} else if err := w.encode(ctx, b, c.w == writeSet(b, true)); err != nil {
 			return err
 		}
-		return w.commitCopy(ctx, tag, c.Files)
+		err := w.commitCopy(ctx, tag, c.Files)
+		c.ResendClock = w.core.tag.HLC
+		return err
 	})
 }
 

@@ -90,6 +90,7 @@ func (x *search) first() state {
 			v.Kind, x.trim = wire.Partial, i
 		case fold:
 			v.Tag, v.Fold = x.versions[i-1].Tag, true
+			v.Tag.Seq++
 		}
 		x.versions = append(x.versions, v)
 	}

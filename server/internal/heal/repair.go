@@ -73,11 +73,27 @@ func (j *Job) repairStored(ctx context.Context, member int, id stripe.ID, except
 	if a.Member < 0 || a.Version.Tag.IsZero() {
 		return nil // superseded meanwhile
 	}
+	if !j.mayComplete(a.Version, stored) {
+		return nil // a leader settles it first
+	}
 	a.Version.State = wire.Complete
 	if err := j.Repair(ctx, a, stored); err != nil {
 		return errors.Join(err, unanswered)
 	}
 	return nil
+}
+
+// mayComplete reports whether a version is complete on some member, or stored on all of its write set.
+func (j *Job) mayComplete(v stripe.Version, stored [][]stripe.Version) bool {
+	all := true
+	for i, m := range j.View.Members {
+		at := slices.IndexFunc(stored[i], func(x stripe.Version) bool { return x.ID == v.ID })
+		if at >= 0 && stored[i][at].State == wire.Complete {
+			return true
+		}
+		all = all && (at >= 0 || !v.W.Has(m.Pos))
+	}
+	return all
 }
 
 // sendRepair calls SendVersion, and counts the result in the repair statistics.

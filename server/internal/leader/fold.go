@@ -5,11 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"math/rand/v2"
 	"slices"
 
 	"rfs"
 	"rfs/erasure"
 	"rfs/internal/base/parallel"
+	"rfs/placement"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/heal"
 	"rfs/server/internal/peer"
@@ -33,12 +36,8 @@ var ErrCannotFold = errors.New("stripe cannot be folded now")
 //	QUERY all                    if a TRIM has reached any since the stripe was settled, the fold may have dead bytes
 //	COMMIT to all
 //
-// The fold gets the tag of the last overlay that it includes. It has no new content, so it does not matter whether
-// readers see the fold or the overlays. If a step before the COMMIT fails, the fold is aborted.
-//
-// A member that is down may have an earlier fold of that tag with other bytes: the rest may have lost an overlay in a
-// power cut since, or got a TRIM. Its shard would then pass for a part of this fold, and spoil each rebuild. So while a
-// member is down, the fold's tag lies just above the overlay's, and contains the slot's epoch.
+// The fold comes right after the last overlay that it includes (tagAfter). It has no new content, so it does not matter
+// whether readers see the fold or the overlays. If a step before the COMMIT fails, the fold is aborted.
 //
 // A scheme with one parity shard also folds while that shard's target is down. The data targets then only merge their
 // own versions. The leader is one of them and does not see the others' overlays, so a member that asks for the fold
@@ -102,10 +101,7 @@ func (f *folding) plan(ctx context.Context, upTo rfs.Tag) error {
 		return err
 	}
 	floor := peer.MaxTag(upTo, lastOverlay(vs)) // newer writes may still be in flight
-	isDegraded := len(f.Targets) < len(f.Slot.Members)
-	if isDegraded {
-		floor = rfs.Tag{HLC: floor.HLC + 1, Seq: uint32(f.Slot.Epoch)}
-	}
+	floor.Seq = math.MaxUint32                  // earlier attempts are settled, too
 	if vs, err = f.settleUpTo(ctx, floor); err != nil {
 		return err
 	}
@@ -118,10 +114,7 @@ func (f *folding) plan(ctx context.Context, upTo rfs.Tag) error {
 	if len(f.overlays) == 0 {
 		return ErrCannotFold
 	}
-	f.id = stripe.ID{Tag: f.overlays[len(f.overlays)-1].Tag, Kind: wire.Full}
-	if isDegraded {
-		f.id.Tag = floor
-	}
+	f.id = stripe.ID{Tag: f.tagAfter(f.overlays[len(f.overlays)-1].Tag), Kind: wire.Full}
 	if err := f.setLengths(); err != nil {
 		return err
 	}
@@ -130,6 +123,18 @@ func (f *folding) plan(ctx context.Context, upTo rfs.Tag) error {
 		return nil
 	}
 	return fmt.Errorf("%w: %w", ErrCannotFold, err)
+}
+
+// tagAfter returns the tag of a fold: that of its last overlay, with a random higher Seq. A member that was down or has
+// crashed may have an earlier fold up to the same overlay, with bytes that the others have lost or trimmed since. Under
+// the same tag, its shard would pass for a part of this fold, and spoil each rebuild.
+//
+// Targets of release 0.4 would take the tag for that of a write, and not store the session's real write with this Seq.
+func (f *folding) tagAfter(last rfs.Tag) rfs.Tag {
+	if room := math.MaxUint32 - last.Seq; room > 0 && f.Slot.Map.Has(placement.Version9) {
+		last.Seq += 1 + rand.Uint32N(room)
+	}
+	return last
 }
 
 // settleUpTo settles the stripe up to floor, and returns the versions of all its data shards in order. A parity target

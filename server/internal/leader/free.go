@@ -58,7 +58,8 @@ func (f *folding) shorten(ctx context.Context, keep int64) error {
 		return err
 	}
 	clock := stripe.Highest(vs).HLC + 1
-	v, zeros := stripe.Version{ID: stripe.ID{Tag: rfs.Tag{HLC: clock, Seq: uint32(clock)}, Kind: wire.Full}}, []wire.Segment{}
+	tag := rfs.Tag{HLC: clock, Seq: uint32(clock) ^ uint32(keep)} // a member that is down may have an attempt that kept more
+	v, zeros := stripe.Version{ID: stripe.ID{Tag: tag, Kind: wire.Full}}, []wire.Segment{}
 	for i := range uint8(l.Width()) {
 		if v.W.Add(i); keep > 0 && i < l.K {
 			off := l.ShardLen(i, keep)
