@@ -299,7 +299,7 @@ func (s *Store) loadChanges(c *change, synced uint64) (err error) {
 	}
 	cs.runs[len(cs.runs)-2].Seq = synced
 	c.set(runsKey, encodePositions(cs.runs))
-	if s.recovery.OldCopy || s.recovery.Cut {
+	if scrub, _ := s.ScrubState(); s.recovery.OldCopy || scrub.Rebuilt { // noteCut sets that, also in a Check
 		c.add(opDeleteRange, []byte{keyChanged}, []byte{keyChanged + 1})
 		return nil
 	}

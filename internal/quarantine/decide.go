@@ -56,7 +56,10 @@ type Copies []Copy
 func Decide(k int, forfeited bool, trimmed rfs.Tag, all []Copy) (missing []Copies, v Verdict) {
 	versions := byVersion(all, trimmed)
 	v = Needless
-	for _, cs := range slices.Backward(versions) {
+	for i, cs := range slices.Backward(versions) {
+		if i > 0 && !cs.suffice(k) && cs[0].isAttemptLike(versions[i-1][0]) && versions[i-1].has(Copy.isComplete) {
+			continue
+		}
 		live := cs.where(Copy.isLive)
 		if len(live) == 0 && Copies(all).has(cs[0].isRepeatedBy) {
 			continue
@@ -99,6 +102,11 @@ func Decide(k int, forfeited bool, trimmed rfs.Tag, all []Copy) (missing []Copie
 	}
 	slices.Reverse(missing)
 	return missing, Restorable
+}
+
+// isAttemptLike reports whether both are folds up to the same overlay. Their tags are in no order.
+func (c Copy) isAttemptLike(b Copy) bool {
+	return c.Flags&b.Flags&wire.FlagFold != 0 && c.Tag.HLC == b.Tag.HLC && c.Tag.Session == b.Tag.Session
 }
 
 // byVersion groups the copies that are not trimmed, oldest first. A fold follows its last overlay.

@@ -10,7 +10,7 @@ import (
 )
 
 // copies parses versions of a stripe with 2+2 shards. "F5a:01" is a complete Full version with clock 5, of session a,
-// at positions 0 and 1. O is an overlay of shard 0, and P a prepared Full version.
+// at positions 0 and 1. O is an overlay of shard 0, and P a prepared Full version. A and B are attempts of a fold.
 func copies(text string, kept bool) (all []Copy) {
 	for _, v := range strings.Fields(text) {
 		for _, pos := range []byte(v[4:]) {
@@ -19,6 +19,8 @@ func copies(text string, kept bool) (all []Copy) {
 			switch v[0] {
 			case 'O':
 				c.Flags, c.W = c.Flags|wire.FlagPartial, rfs.ShardSet{0b1101}
+			case 'A', 'B':
+				c.Flags, c.Tag.Seq = c.Flags|wire.FlagFold, uint32(v[0])
 			case 'P':
 				c.Flags = 0
 			}
@@ -42,6 +44,7 @@ func TestDecide(t *testing.T) {
 		{name: "one position twice", kept: "F2a:33"},
 		{name: "a damaged overlay", kept: "O3a:0 F2a:01", damaged: true},
 		{name: "only an old base suffices", kept: "F1a:01 F2a:3"},
+		{name: "an abandoned fold", kept: "A2a:01 B2a:3", back: "2", want: Restorable},
 		{name: "never complete", kept: "P2a:01"},
 		{name: "complete on one", kept: "P2a:0 F2a:1", back: "2", want: Restorable},
 		{name: "a stuck version", live: "F2a:0", kept: "F2a:1", back: "2", want: Restorable},

@@ -79,6 +79,7 @@ func (s *Machine) endRestoredSessions(t *Tx, now time.Time) {
 	op := &metapb.EndSession{Expired: true}
 	for id, l := range s.sessions.live {
 		s.sessions.dropNumbers(t, id, l)
+		s.publisher.forget(t, id)
 		l.numbers, op.Sessions = nil, append(op.Sessions, uint32(id))
 	}
 	if s.cluster.groups.self == nil {

@@ -73,7 +73,10 @@ func TestARestoredTableHearsThatAGroupIsOpen(t *testing.T) {
 func TestARestoreDeletesNothingOfItsSessions(t *testing.T) {
 	f := newFS(t)
 	f.want(f.do(f.id, &metapb.Command{Op: &metapb.Command_Delegate{Delegate: &metapb.Delegate{Numbers: 8}}}), wire.StatusOK)
-	f.offline(func(tx *Tx, index uint64) { f.s.Leap(tx, index, 0, 0) })
+	f.offline(func(tx *Tx, index uint64) {
+		f.s.publisher.promise(tx, f.id)
+		f.s.Leap(tx, index, 0, 0)
+	})
 	if now := f.s.Summary(); now.Purges != 0 || now.Sessions != 0 {
 		t.Errorf("%d deletions are queued, and %d sessions live", now.Purges, now.Sessions)
 	}

@@ -73,6 +73,14 @@ func (pb *publisher) redeem(t *Tx, id rfs.SessionID, pack rfs.InodeID) {
 	pb.packs.dropUnused(t, pack)
 }
 
+// forget takes back the numbers of a session, and leaves their packs on the targets.
+func (pb *publisher) forget(t *Tx, id rfs.SessionID) {
+	for _, pack := range pb.promised[id] {
+		t.del(promisedKey(t.half, id, pack))
+	}
+	delete(pb.promised, id)
+}
+
 // release takes back the numbers of a session that is ending.
 func (pb *publisher) release(t *Tx, id rfs.SessionID) {
 	for _, pack := range slices.Sorted(slices.Values(pb.promised[id])) {

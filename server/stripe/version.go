@@ -33,7 +33,7 @@ type Version struct {
 }
 
 // isWriteOf reports whether v and b come from the same write. Their tags may differ, because a client retags a write
-// that a target has refused. A fold never matches: it borrows the tag of a write, but also contains all earlier
+// that a target has refused. A fold never matches: it may have the tag of a write, but also contains all earlier
 // bytes.
 func (v *Version) isWriteOf(b Version) bool {
 	return !v.Fold && v.Tag.Session == b.Tag.Session && v.Tag.Seq == b.Tag.Seq

@@ -217,7 +217,13 @@ var errSuperseded = errors.New("a later change has replaced the write")
 
 // resendAll resends the copies of one slot in their original order.
 func (ts *Targets) resendAll(with Resender, list []*Copy, written map[rfs.InodeID]time.Time) {
-	again := map[uint64]bool{} // the clocks of the resent writes; a fold has that of its last overlay
+	type foldable struct {
+		object rfs.InodeID
+		stripe uint32
+		clock  uint64
+	}
+	// A resent write keeps its Seq under any tag. A fold that ends with it keeps its clock.
+	again, folded := map[uint32]bool{}, map[foldable]bool{}
 	for _, c := range list {
 		o, tag := ts.Object(c.ID, c.layout), ts.Tag() // writes that begin after the checks get higher tags
 		c.ResendClock = tag.HLC
@@ -230,12 +236,13 @@ func (ts *Targets) resendAll(with Resender, list []*Copy, written map[rfs.InodeI
 			top, err = o.newestTag(ts.work.Ctx, c.stripe)
 		}
 		// That waits until the slot has recovered. The file may have been removed meanwhile.
-		if needed = err == nil && (top.Less(c.tag) || top.Session == tag.Session && again[top.HLC]); needed {
+		isResent := top.Session == tag.Session && (again[top.Seq] || folded[foldable{c.ID, c.stripe, top.HLC}])
+		if needed = err == nil && (top.Less(c.tag) || isResent); needed {
 			needed, err = with.Needed(ts.work.Ctx, c, written[c.ID])
 		}
 		if err == nil && needed {
 			err = c.resend(ts.work.Ctx, with, o, tag, written[c.ID])
-			again[tag.HLC], again[c.ResendClock] = true, true
+			again[tag.Seq], folded[foldable{c.ID, c.stripe, c.ResendClock}] = true, true
 		}
 		if err != nil && !errors.Is(err, errSuperseded) && !errors.Is(err, rfs.ErrStale) && ts.work.Ctx.Err() == nil {
 			ts.log.Error("could not send a write again that the targets have lost", "inode", c.ID, "stripe", c.stripe, "err", err)

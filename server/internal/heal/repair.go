@@ -74,7 +74,7 @@ func (j *Job) repairStored(ctx context.Context, member int, id stripe.ID, except
 		return nil // superseded meanwhile
 	}
 	if !j.mayComplete(a.Version, stored) {
-		return nil // a leader settles it first
+		return errors.Join(fmt.Errorf("version %v is not settled yet: %w", id.Tag, rfs.ErrUnavailable), unanswered)
 	}
 	a.Version.State = wire.Complete
 	if err := j.Repair(ctx, a, stored); err != nil {

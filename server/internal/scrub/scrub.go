@@ -58,7 +58,7 @@ type Scrubber struct {
 	t    *chore.Target
 	wake chan struct{} // an admin wants a pass now, or Follow has found damage
 
-	// rebuilt is true if the target's index has been rebuilt (ScrubState.Rebuilt), until the target is in sync again.
+	// rebuilt is true if the target may have lost shards (ScrubState.Rebuilt), until the target is in sync again.
 	rebuilt atomic.Bool
 
 	// Only Run uses these.
@@ -289,7 +289,7 @@ func (s *Scrubber) repairFound(bad *chunkstore.BadVersion) bool {
 	return true
 }
 
-// Rebuilt reports whether the target has a new index, and has not been in sync since.
+// Rebuilt reports whether the target has a new index or a cut file, and has not been in sync since.
 func (s *Scrubber) Rebuilt() bool { return s.rebuilt.Load() }
 
 // InSync records that the target has caught up. Versions that it receives from now on no longer count as lost with
