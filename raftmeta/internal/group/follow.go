@@ -75,7 +75,7 @@ type indexRound struct {
 
 // FollowRead is ConfirmRead for a follower. It reports false if the replica knows no leader, lags, or is damaged.
 func (g *Group) FollowRead(ctx context.Context) bool {
-	if g.healing.damage.Load() != nil {
+	if g.healing.damage.Load() != nil || g.healing.known.Load() {
 		return false
 	}
 	defer trace.TimerOf(ctx).Enter(trace.Raft).Leave()

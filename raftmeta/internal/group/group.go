@@ -182,7 +182,8 @@ func (g *Group) load() error {
 func (g *Group) standBy(damage error) (err error) {
 	g.healing.unusable = true
 	g.noteDamage(damage)
-	g.witness.change(func(t *testimony) { t.Unsure = true })
+	last := lastInWAL(g.cfg.FS, g.cfg.Dir)
+	g.witness.change(func(t *testimony) { t.Unsure, t.Owed = true, later(t.Owed, last) })
 	if g.db != nil {
 		_ = g.db.Close() // nothing was written
 	}
@@ -215,7 +216,8 @@ func (g *Group) startRaft(self identity, half byte) error {
 	}
 	if err := g.machine.Open(half); errors.Is(err, attr.ErrTooOld) {
 		return fmt.Errorf("metadata state in %s: %w", g.cfg.Dir, err)
-	} else if isDamage(err) {
+	} else if isDamage(err) { // the log knows more than a witness that a power cut has set back
+		g.witness.change(func(t *testimony) { t.Owed = later(t.Owed, rlog.promises().Last) })
 		return damagedStore(g.cfg.Dir, err)
 	} else if err != nil {
 		return fmt.Errorf("metadata state in %s: %w; %s", g.cfg.Dir, err, replaceStore)

@@ -187,12 +187,12 @@ func TestAMemberIsReplaced(t *testing.T) {
 		if p := first.Peer(2); !p.Answers || p.Version != placement.Newest || p.Refusal != "" {
 			t.Errorf("the leader has heard %+v", p)
 		}
-		c.ok(first.RemoveMember(c.Ctx(), 1))
-		if role := first.Status(c.Ctx()).GetRole(); role != "removed" {
-			t.Errorf("its role is %q", role)
-		}
-		// Until it hears of the removal, it needs the first one's vote.
-		c.Eventually("next leader", func() bool { return c.Replicas[next].R.term.Load() != 0 })
+		c.Eventually("next leader", func() bool {
+			first.RemoveMember(c.Ctx(), 1) // it hands over
+			return c.Replicas[next].R.term.Load() != 0
+		})
+		c.ok(c.leader().RemoveMember(c.Ctx(), 1))
+		c.Eventually("removal", func() bool { return first.Status(c.Ctx()).GetRole() == "removed" })
 		c.Stop(0)
 		if n := c.say("more"); n != len(alphabet)+1 {
 			t.Errorf("there are %d words", n)

@@ -43,6 +43,7 @@ type healing struct {
 	known  atomic.Bool           // an earlier run has found damage, and the store was not spared
 	// unusable is set by Open if the replica cannot run on its store. It then only answers for its status.
 	unusable bool
+	saved    bool  // the witness has the damage durably; it belongs to the loop
 	folder   uint8 // to which Close moves the files, or 0
 
 	mu     sync.Mutex
@@ -89,6 +90,13 @@ func (g *Group) noteDamage(err error) {
 	g.witness.change(func(t *testimony) { t.Damaged = true })
 }
 
+// saveDamage makes sure that a power cut does not let the replica pass for intact. Only the loop calls it.
+func (g *Group) saveDamage() {
+	if g.healing.damage.Load() != nil && !g.healing.saved && !g.healing.unusable { // Open finds that again
+		g.healing.saved = g.witness.save(func(*testimony) {}) == nil
+	}
+}
+
 // readFailed is called when a read meets damage, before the reader gets the error. The replica stops, so that clients
 // ask another. If it is opened again on the same store, there is no other, and only such reads fail.
 func (g *Group) readFailed(err error) {
@@ -108,6 +116,9 @@ func (g *Group) Halted() bool { return g.healing.halted.Load() }
 // heal takes the steps that depend on the other replicas, until this one has stopped.
 func (g *Group) heal() {
 	for ; g.ctx.Err() == nil; pause.For(g.ctx, electionTicks*g.cfg.Tick) {
+		if g.healing.damage.Load() != nil {
+			g.post(g.saveDamage)
+		}
 		if g.isSpared(g.ctx) {
 			g.noteDamage(errors.New("an earlier run has found that"))
 			g.handOver(func(uint64) bool { return true })

@@ -317,6 +317,52 @@ func TestCrashWhileSettingAside(t *testing.T) {
 	})
 }
 
+func TestARemovalOutlivesAPowerCut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWard(t, 2)
+		stays := w.Leader()
+		w.ok(w.at(stays).RemoveMember(w.Ctx(), w.at(1-stays).ID()))
+		w.crash(cutOff, 0, 1)
+		w.start(stays)
+		w.Eventually("leader", func() bool { return w.at(stays).term.Load() != 0 })
+	})
+}
+
+func TestDamageOutlivesAPowerCutUntilDigestsAgree(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWard(t, 2)
+		w.at(0).noteDamage(syscall.EIO)
+		w.at(1).noteDamage(syscall.EIO)
+		w.watch(func() {})
+		w.crash(cutOff, 0, 1)
+		w.start(0)
+		if w.at(0).scrubOnce(); !w.says(0, attr.FaultDamaged) {
+			t.Fatal("the replica passes for intact")
+		}
+		w.start(1)
+		w.say("more")
+		w.at(0).scrubOnce()
+		w.at(1).scrubOnce()
+		w.healed("old", "more")
+	})
+}
+
+func TestTwoBadTablesAfterAPowerCutLoseNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWard(t, 3)
+		leader, follower, away := w.withoutOne()
+		w.crash(cutOff, leader, follower)
+		w.flipTable(leader)
+		w.flipTable(follower)
+		w.start(leader, follower, away)
+		w.watch(func() {
+			if w.at(away).term.Load() != 0 && len(w.at(away).words.state().Words) < len(results) {
+				t.Fatal("the replica that was away leads without the results")
+			}
+		})
+	})
+}
+
 func TestDigests(t *testing.T) {
 	for _, n := range []int{2, 3} {
 		simnet.Run(t, fmt.Sprint(n), func(t *testing.T) {

@@ -11,8 +11,11 @@ import (
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/batchrepr"
 	"github.com/cockroachdb/pebble/v2/record"
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/wal"
+	"go.etcd.io/raft/v3/raftpb"
 
 	"rfs"
 	"rfs/raftmeta/attr"
@@ -91,6 +94,31 @@ func inspectWAL(fs vfs.FS, dir string) (_ tail, number uint64, _ error) {
 	defer f.Close()
 	log, err := io.ReadAll(f)
 	return judgeTail(log, uint32(number)), number, err
+}
+
+// lastInWAL returns the last entry that can be read from the write-ahead logs of a store that does not open. They have
+// the seconds that a power cut has taken from the witness.
+func lastInWAL(fs vfs.FS, dir string) (last position) {
+	logs, _ := wal.Scan(wal.Dir{FS: fs, Dirname: dir}) // the witness has to do then
+	for _, log := range logs {
+		r := log.OpenForRead()
+		for one, _, err := r.NextRecord(); err == nil; one, _, err = r.NextRecord() {
+			batch, _ := io.ReadAll(one) // it is in memory
+			last = later(last, lastInBatch(batchrepr.Read(batch)))
+		}
+		_ = r.Close() // it was only read
+	}
+	return last
+}
+
+func lastInBatch(b batchrepr.Reader) (last position) {
+	for kind, key, value, ok, _ := b.Next(); ok; kind, key, value, ok, _ = b.Next() {
+		var e raftpb.Entry
+		if kind == pebble.InternalKeyKindSet && len(key) > 0 && key[0] == lEntry && unseal(value, &e) == nil {
+			last = position{e.GetTerm(), e.GetIndex()}
+		}
+	}
+	return last
 }
 
 // inspectPromises checks that the store has what the witness has seen in it.

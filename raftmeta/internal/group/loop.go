@@ -228,6 +228,12 @@ func (g *Group) ready() error {
 	if rd.HardState != nil {
 		g.progress.told.Store(rd.HardState.GetCommit())
 	}
+	// A removed replica may be emptied as soon as anybody hears of it. This one must not need its vote after a crash.
+	if slices.ContainsFunc(rd.CommittedEntries, func(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryNormal }) {
+		if err := g.persistCommit(rd.CommittedEntries, true); err != nil {
+			return err
+		}
+	}
 	var promises []*raftpb.Message
 	for _, m := range rd.Messages {
 		switch {
@@ -264,16 +270,23 @@ func (g *Group) applyEarly(rd *raft.Ready) error {
 	if !g.serves.Load() || !rd.MustSync || len(rd.CommittedEntries) == 0 {
 		return nil
 	}
-	if last, old := rd.CommittedEntries[len(rd.CommittedEntries)-1].GetIndex(), g.rlog.hard; old.GetCommit() < last {
-		hard := &raftpb.HardState{Term: old.Term, Vote: old.Vote, Commit: &last}
-		if err := g.persist(&raft.Ready{HardState: hard}); err != nil {
-			return err
-		}
+	if err := g.persistCommit(rd.CommittedEntries, false); err != nil {
+		return err
 	}
 	g.enqueue(rd.CommittedEntries)
 	rd.CommittedEntries = nil
 	g.feed()
 	return nil
+}
+
+// persistCommit raises the stored commit index to the last of some entries.
+func (g *Group) persistCommit(entries []*raftpb.Entry, sync bool) error {
+	last, old := entries[len(entries)-1].GetIndex(), g.rlog.hard
+	if old.GetCommit() >= last && !sync {
+		return nil
+	}
+	hard := &raftpb.HardState{Term: old.Term, Vote: old.Vote, Commit: new(max(last, old.GetCommit()))}
+	return g.persist(&raft.Ready{HardState: hard, MustSync: sync})
 }
 
 func (g *Group) publish() {
@@ -338,6 +351,7 @@ func (g *Group) ended() {
 	g.closeSnapshots()
 	g.offer.close()
 	g.stop()
+	g.saveDamage()
 	close(g.done)
 }
 

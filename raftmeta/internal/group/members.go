@@ -243,6 +243,11 @@ func (g *Group) RemoveMember(ctx context.Context, id uint64) *metapb.Response {
 	if rep := g.stranded(ctx, id); rep != nil {
 		return rep
 	}
+	if id == g.ID() && len(g.machine.Applied().Voters) == 2 {
+		// The other could lose the news in a power cut, and would then need this one's vote for ever.
+		g.handOver(func(uint64) bool { return true })
+		return g.NotLeader()
+	}
 	if err := g.change(ctx, raftpb.ConfChangeType_ConfChangeRemoveNode, attr.Member{ID: id}); err != nil {
 		return g.changeFailed(ctx, err)
 	}

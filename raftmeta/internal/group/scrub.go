@@ -24,6 +24,7 @@ import (
 // without a scrub pass over that entry, as they do over a leader's first.
 type scrub struct {
 	digest   atomic.Pointer[digest]
+	passed   atomic.Bool        // the tables were intact
 	disputed atomic.Bool        // digests differ, and none has a majority
 	cancel   context.CancelFunc // ends the work on the last digest; it belongs to the loop
 }
@@ -65,9 +66,10 @@ func (g *Group) scrubOnce() {
 	switch err := g.checkTables(); {
 	case isDamage(err):
 		g.noteDamage(err)
-	case err == nil: // the damage that an earlier run found may have been a loose cable
-		g.healing.known.Store(g.healing.known.Load() && g.healing.damage.Load() != nil)
-		g.witness.change(func(t *testimony) { t.Damaged = t.Damaged && g.healing.damage.Load() != nil })
+	case err == nil:
+		if g.scrub.passed.Store(true); g.witness.load().Alone {
+			g.acquit()
+		}
 	case g.ctx.Err() == nil:
 		g.log.Warn("could not scrub the metadata store", "dir", g.cfg.Dir, "err", err)
 	}
@@ -76,6 +78,15 @@ func (g *Group) scrubOnce() {
 			_ = g.raft.Propose(nil) // if the leadership is moving, the next scrub compares
 		}
 	})
+}
+
+// acquit forgets the damage that an earlier run has found, which may have been a loose cable. It may also have been a
+// wrong state, so the caller has seen that no other voter objects.
+func (g *Group) acquit() {
+	if g.scrub.passed.Load() {
+		g.healing.known.Store(g.healing.known.Load() && g.healing.damage.Load() != nil)
+		g.witness.change(func(t *testimony) { t.Damaged = t.Damaged && g.healing.damage.Load() != nil })
+	}
 }
 
 func (g *Group) checkTables() error {
@@ -158,7 +169,9 @@ func (g *Group) compareDigest(ctx context.Context, own digest) {
 			return
 		}
 		if disputed || s.count(func(f finding) bool { return f.Digest == own }) > 0 || len(s.voters) == 1 {
-			g.scrub.disputed.Store(disputed) // silence ends no dispute
+			if g.scrub.disputed.Store(disputed); !disputed { // silence ends no dispute
+				g.acquit()
+			}
 		}
 	}
 }

@@ -44,7 +44,7 @@ func judgeTail(log []byte, number uint32) tail {
 	switch rest := restOfBlock(log, at); {
 	case wasSynced(log, at, number):
 		return tailDamaged
-	case len(rest) >= header && offByOneByte(rest),
+	case len(rest) >= header && mayBelongTo(rest, number) && offByOneByte(rest),
 		len(rest) < header && nonzero(rest) == 1 && chunkAt(log, at+len(rest), number) > 0:
 		return tailSuspect
 	}
@@ -94,6 +94,11 @@ func wasSynced(log []byte, bad int, number uint32) bool {
 		at += max(n, 1)
 	}
 	return false
+}
+
+// mayBelongTo reports whether a chunk has the log's number but for one byte. The old bytes of a reused file seldom have.
+func mayBelongTo(chunk []byte, number uint32) bool {
+	return nonzero(binary.LittleEndian.AppendUint32(nil, binary.LittleEndian.Uint32(chunk[7:])^number)) <= 1
 }
 
 // offByOneByte reports whether the change of one byte makes an intact chunk at the start of b.

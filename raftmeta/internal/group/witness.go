@@ -94,6 +94,7 @@ func openWitness(fs vfs.FS, dir string) (*witness, error) {
 	if err != nil {
 		return nil, err
 	}
+	_ = f.Sync() // a killed process may have left a change in the page cache; the next save reports a bad disk
 	w := &witness{file: f}
 	b := w.page[:4+binary.Size(w.now)]
 	for page := range int64(2) {
@@ -150,7 +151,7 @@ func (w *witness) save(f func(*testimony)) error {
 // testify brings a testimony up to date. The log is synced.
 func (g *Group) testify(t *testimony) {
 	t.Promised = g.rlog.promises()
-	if !t.Promised.Last.before(t.Owed) {
+	if last := t.Promised.Last; !last.before(t.Owed) && last.Term == t.Promised.Term { // only then keeps checks it
 		t.Owed = position{}
 	}
 	g.describe(t)
