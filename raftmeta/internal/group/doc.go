@@ -32,7 +32,7 @@
 // The file "witness" beside the store has this record at the offsets 0 and 4096, little-endian (witness.go):
 //
 //	CRC32C 4 | cluster 16 | id 8 | term 8 | vote 8 | last entry: term 8, index 8 | manifest: number 8, size 8 |
-//	owed entry: term 8, index 8 | aside 1 | empty 1 | unsure 1 | damaged 1 | alone 1
+//	owed entry: term 8, index 8 | aside 1 | empty 1 | unsure 1 | damaged 1 | alone 1 | outvoted 1
 //
 // A damaged store is found at the start (inspect.go), by a read, or by the scrub (scrub.go). heal.go replaces it.
 package group

@@ -90,10 +90,10 @@ func (g *Group) noteDamage(err error) {
 	g.witness.change(func(t *testimony) { t.Damaged = true })
 }
 
-// saveDamage makes sure that a power cut does not let the replica pass for intact. Only the loop calls it.
+// saveDamage makes sure that a power cut does not let the replica pass for intact. It runs in the loop, or after it.
 func (g *Group) saveDamage() {
 	if g.healing.damage.Load() != nil && !g.healing.saved && !g.healing.unusable { // Open finds that again
-		g.healing.saved = g.witness.save(func(*testimony) {}) == nil
+		g.healing.saved = g.witness.save(func(t *testimony) { t.Damaged = true }) == nil
 	}
 }
 
@@ -132,6 +132,7 @@ func (g *Group) heal() {
 		}
 	}
 	<-g.done // the log grows no more
+	g.saveDamage()
 	if errors.Is(g.err, ErrDamaged) && g.isSpared(context.WithoutCancel(g.ctx)) {
 		g.healing.folder = g.freeFolder()
 	}
@@ -201,6 +202,7 @@ func (g *Group) setAside(folder uint8) error {
 		"folder", to)
 	return g.witness.save(func(t *testimony) {
 		t.Aside, t.Empty, t.Damaged, t.Owed, t.Manifest = 0, true, false, t.reach(), manifestMark{}
+		t.Outvoted = false
 	})
 }
 

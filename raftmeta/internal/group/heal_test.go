@@ -331,6 +331,7 @@ func TestARemovalOutlivesAPowerCut(t *testing.T) {
 func TestDamageOutlivesAPowerCutUntilDigestsAgree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWard(t, 2)
+		w.at(0).witness.change(func(t *testimony) { t.Outvoted = true })
 		w.at(0).noteDamage(syscall.EIO)
 		w.at(1).noteDamage(syscall.EIO)
 		w.watch(func() {})

@@ -351,7 +351,6 @@ func (g *Group) ended() {
 	g.closeSnapshots()
 	g.offer.close()
 	g.stop()
-	g.saveDamage()
 	close(g.done)
 }
 

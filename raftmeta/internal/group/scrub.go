@@ -67,7 +67,8 @@ func (g *Group) scrubOnce() {
 	case isDamage(err):
 		g.noteDamage(err)
 	case err == nil:
-		if g.scrub.passed.Store(true); g.witness.load().Alone {
+		g.scrub.passed.Store(true)
+		if said := g.witness.load(); said.Alone || !said.Outvoted {
 			g.acquit()
 		}
 	case g.ctx.Err() == nil:
@@ -80,12 +81,15 @@ func (g *Group) scrubOnce() {
 	})
 }
 
-// acquit forgets the damage that an earlier run has found, which may have been a loose cable. It may also have been a
-// wrong state, so the caller has seen that no other voter objects.
+// acquit forgets the damage that an earlier run has found, which may have been a loose cable. A replica that was
+// outvoted also needs another with the same digest.
 func (g *Group) acquit() {
 	if g.scrub.passed.Load() {
 		g.healing.known.Store(g.healing.known.Load() && g.healing.damage.Load() != nil)
-		g.witness.change(func(t *testimony) { t.Damaged = t.Damaged && g.healing.damage.Load() != nil })
+		g.witness.change(func(t *testimony) {
+			t.Damaged = t.Damaged && g.healing.damage.Load() != nil
+			t.Outvoted = t.Outvoted && t.Damaged
+		})
 	}
 }
 
@@ -165,6 +169,7 @@ func (g *Group) compareDigest(ctx context.Context, own digest) {
 		s := g.survey(ctx)
 		outvoted, disputed := s.compare(own)
 		if outvoted {
+			g.witness.change(func(t *testimony) { t.Outvoted = true })
 			g.noteDamage(fmt.Errorf("its state at entry %d differs from the majority's", own.Index))
 			return
 		}

@@ -78,6 +78,7 @@ type testimony struct {
 	Unsure   bool     // the replica may have promised more than this
 	Damaged  bool     // the store has damage
 	Alone    bool     // the group has no other member
+	Outvoted bool     // the damage is a state that differs from the majority's
 }
 
 func (t testimony) identity() identity { return identity{t.Cluster, t.ID} }
