@@ -123,7 +123,7 @@ func (c *checker) found(f Finding, object rfs.InodeID, in attr.Range) {
 }
 
 func (c *checker) judgeOrphan(s *suspect, h *server.Holding) {
-	f := &Finding{Kind: Orphan, Inode: s.Inode}
+	f := &Finding{Kind: Orphan, Inode: s.Inode, slots: []slotRef{s.ref}}
 	for i, vs := range h.Held {
 		if len(vs) > 0 && h.View.Members[i].Readable {
 			f.Targets = append(f.Targets, h.Targets[i])

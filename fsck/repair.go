@@ -93,9 +93,18 @@ func (c *checker) deleteShards(ctx context.Context, f *Finding) error {
 	if c.names.lostSharer {
 		return fmt.Errorf("it may belong to a name without an inode: the data is kept: %w", rfs.ErrCorrupt)
 	}
-	for _, id := range f.Targets {
+	m, targets := c.newest(), slices.Clone(f.Targets)
+	for _, ref := range f.slots { // a resync or a move may have copied the shards since the check
+		_, sl := ref.find(m)
+		for _, id := range slices.Concat(sl.Members, sl.Incoming) {
+			if m.IsUp(id) && !slices.Contains(targets, id) {
+				targets = append(targets, id)
+			}
+		}
+	}
+	for _, id := range targets {
 		hdr := wire.AppendCommon(nil, &wire.Common{Target: id, Key: rfs.ShardKey{Inode: f.Inode}})
-		if _, _, err := c.ask(c.newest(), repairTime)(ctx, id, wire.OpDelete, hdr, nil); err != nil {
+		if _, _, err := c.ask(m, repairTime)(ctx, id, wire.OpDelete, hdr, nil); err != nil {
 			return err
 		}
 	}

@@ -74,6 +74,7 @@ type Finding struct {
 	dir    rfs.InodeID // NoInode: the directory that has the name
 	cookie uint64      // NoInode: the name's position in that directory
 	change uint64      // the inode's change counter when the damage was found
+	slots  []slotRef   // Orphan: where its stripes are
 }
 
 // String says what is wrong, without the path.
@@ -196,6 +197,11 @@ func (r *report) has(k foundKey) bool {
 
 // merge adds what another part of the check found about the same inode.
 func (f *Finding) merge(g *Finding) {
+	for _, ref := range g.slots {
+		if !slices.Contains(f.slots, ref) {
+			f.slots = append(f.slots, ref)
+		}
+	}
 	f.Stripes += g.Stripes
 	f.Repaired = f.Repaired && g.Repaired
 	f.Offset, f.Want = min(f.Offset, g.Offset), max(f.Want, g.Want)
