@@ -77,22 +77,26 @@ func (fs *FS) stillNeeded(ctx context.Context, c *stripeio.Copy, written time.Ti
 	if c.Files != nil {
 		return false, nil
 	}
+	var unreported int64
+	ino := fs.lookupOpen(c.File)
+	if ino != nil {
+		ino.mu.Lock()
+		unreported = ino.size.UnreportedEnd()
+		ino.mu.Unlock()
+	}
 	a, err := fs.meta.GetattrLazy(ctx, c.File)
 	if err != nil || a.Object() != c.ID || a.Writers || len(a.Trims) > 0 {
 		return false, err
+	}
+	if c.End() > max(a.Size, unreported) { // an earlier session may have ended before it reported the size
+		return false, nil
 	}
 	if fs.tracksLosses() {
 		loss, err := fs.meta.Loss(ctx, c.File, &metapb.NoteLoss{Resend: c.ResendClock})
 		return c.Clock() > loss.GetOutdated(), err
 	}
 	// Without the service's help, only the size and the mtime hint at a change.
-	end := a.Filled.End
-	if ino := fs.lookupOpen(c.File); ino != nil {
-		ino.mu.Lock()
-		end = max(a.Size, ino.size.UnreportedEnd())
-		ino.mu.Unlock()
-	}
-	return a.Mtime <= written.UnixNano() && c.End() <= end, nil
+	return a.Mtime <= written.UnixNano() && (ino != nil || c.End() <= a.Filled.End), nil
 }
 
 // reportReplacing reports the writes of a file that a mount is about to rename over another. close(2) does not wait
