@@ -69,6 +69,9 @@ func (f *File) punch(ctx context.Context, off, n int64) error {
 		}
 		size = a.Size
 	}
+	if err := ino.announceHole(ctx, off, off+n); err != nil {
+		return err
+	}
 	defer ino.stale.outdate(off, off+n)
 	for end := min(off+n, size); off < end; {
 		stripe, in := ino.layout.Stripe(off)
@@ -83,5 +86,21 @@ func (f *File) punch(ctx context.Context, off, n int64) error {
 	ino.size.Edit(time.Now())
 	ino.buffers.Invalidate()
 	ino.mu.Unlock()
+	return ino.attrs.commit(ctx)
+}
+
+// announceHole reports before a punch, if the hole could pass for lost bytes after this client's death. Readers would
+// then end the file there.
+func (ino *inode) announceHole(ctx context.Context, off, end int64) error {
+	ino.mu.Lock()
+	f := ino.filled.Known()
+	misleads := f.Unsure > 0 || off < f.Last && f.Last <= end
+	if ino.filled.Zero(off, end); misleads {
+		ino.size.Edit(time.Now())
+	}
+	ino.mu.Unlock()
+	if !misleads {
+		return nil
+	}
 	return ino.attrs.commit(ctx)
 }

@@ -209,7 +209,7 @@ func (cg *changeGate) dropRecords(ctx context.Context, trims []attr.Trim) error 
 			return err
 		}
 		cg.mu.Lock()
-		cg.blank.Trimmed(t.Size)
+		cg.blank.Trimmed(max(t.Size, cg.size.Now())) // another client may have finished it, and written since
 		cg.mu.Unlock()
 	}
 	return nil

@@ -38,7 +38,7 @@ func (s *Server) resolve(ctx context.Context, q *request) {
 	}
 	// The write that the reader saw may still be in progress. Settling it makes the members refuse its tag, which
 	// forces the writer to send its remaining shards again. So give a recent write some time to finish.
-	if young := minResolveAge - time.Since(hlc.Time(r.Tag.HLC)); r.Session != 0 && young > 0 {
+	if young := minResolveAge - time.Since(hlc.Time(r.Tag.HLC)); r.Session != 0 && r.Tag.Session != 0 && young > 0 {
 		pause.For(ctx, min(young, minResolveAge))
 	}
 	res, err := s.leader.Resolve(ctx, j, r.Tag)

@@ -233,6 +233,9 @@ func (ts *Targets) resendAll(with Resender, list []*Copy, written map[rfs.InodeI
 		}
 		var top rfs.Tag
 		if err == nil {
+			err = o.settleBelow(ts.work.Ctx, c.stripe, tag)
+		}
+		if err == nil {
 			top, err = o.newestTag(ts.work.Ctx, c.stripe)
 		}
 		// That waits until the slot has recovered. The file may have been removed meanwhile.
@@ -256,6 +259,20 @@ func (c *Copy) End() (end int64) {
 		end = max(end, c.layout.StripeOffset(g.Shard, g.Off+g.Len-1)+1)
 	}
 	return int64(c.stripe)*c.layout.StripeSize() + end
+}
+
+// settleBelow has the leader settle a stripe below a new tag. A write of this client that is under way is then either
+// complete, or has to take a higher tag.
+func (o *Object) settleBelow(ctx context.Context, stripe uint32, tag rfs.Tag) error {
+	for back := retryPause; ; {
+		rep, err := o.askLeader(ctx, wire.OpResolve, stripe, rfs.Tag{HLC: tag.HLC})
+		if err == nil && rep.Status == wire.StatusOK {
+			return nil
+		}
+		if err := o.ts.awaitMap(ctx, back.Next(), nil); err != nil {
+			return err
+		}
+	}
 }
 
 // newestTag returns the tag of the stripe's newest complete version. It asks a parity target, which sees every write.

@@ -98,3 +98,25 @@ func TestResendSkipsAFileRemovedMeanwhile(t *testing.T) {
 		})
 	}
 }
+
+func TestResendYieldsToAWriteWithoutItsCommit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, o := start(t)
+		write(t, o, wire.Full, 0, 0, randomBytes(1, 1000))
+		lost := o.ts.copies.list[:1]
+		for shard := range o.Layout.Width() {
+			_, target := c.Member(o.Layout, 0, shard)
+			target.Mu.Lock()
+			clear(target.Shards)
+			target.Mu.Unlock()
+		}
+		prepare(t, o, wire.Partial, 0, int64(o.Layout.Cell), randomBytes(2, 100))
+		o.ts.resendAll(Resender{
+			Needed: func(context.Context, *Copy, time.Time) (bool, error) { return true, nil },
+			Memory: func(context.Context, *Object, uint32, int) (transport.Buf, error) {
+				t.Error("the old version goes over the new write")
+				return nil, errSuperseded
+			},
+		}, lost, nil)
+	})
+}

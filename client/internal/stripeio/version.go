@@ -326,7 +326,7 @@ func (w *version) retag() error {
 			return err
 		}
 	}
-	err := w.ts.Clock.Observe(w.core.newer.HLC)
+	err := w.ts.Clock.Observe(w.core.newer.HLC + 1) // a resend may take that
 	tag := w.core.tag // keep Session and Seq, which identify the write
 	tag.HLC = w.ts.Clock.Now()
 	if w.above != nil { // raise the tag minimally, so that later writes get higher tags whatever the clocks say

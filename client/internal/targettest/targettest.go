@@ -494,7 +494,9 @@ func (t *Target) read(r wire.Read, dst []byte) (wire.Status, []byte, int) {
 			over.Add(g.Off, g.Off+g.Len)
 			rep.Tag, rep.Length = v.Tag, max(rep.Length, g.Off+g.Len)
 		}
-		if touches && !v.done {
+		if v.done {
+			rep.Tag = v.Tag
+		} else if touches {
 			rep.Unresolved = v.Tag
 		}
 	}
