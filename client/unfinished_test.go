@@ -278,3 +278,57 @@ func testLaterStripesAreCutOffAtOnce(t *testing.T) {
 	}
 	compare(t, f, pattern(1, 1000), 1000)
 }
+
+// While a truncation is slow, another client finishes it and fills the next stripe. The first has the lease again
+// before its own truncation ends.
+func TestALateTruncationKeepsTheBytesOfOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const stripe = 4 * unit
+		d, l := newCluster(t), make(chan struct{})
+		slow := func(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf, send metatest.Call) (transport.Reply, error) {
+			if op == wire.OpTrim {
+				<-l
+			}
+			return send(ctx, op, hdr, src, dst)
+		}
+		a, want := newClientWith(t, d, client.Config{Transport: &tap{call: slow}}), pattern(1, 2*stripe)
+		f, truncated := createFile(t, a, "/late"), make(chan error)
+		writeAt(t, f, want, 0)
+		go func() { truncated <- f.Truncate(t.Context(), stripe) }()
+		time.Sleep(time.Second)
+		g, err := newClient(t, d).Open(t.Context(), f.Inode(), client.OpenWrite)
+		metatest.OK(t, err)
+		writeAt(t, g, want[stripe:], stripe)
+		metatest.OK(t, errors.Join(g.Sync(t.Context()), g.Close(t.Context())))
+		time.Sleep(3 * time.Second)
+		_, err = a.Getattr(t.Context(), f.Inode())
+		metatest.OK(t, err)
+		time.Sleep(time.Second)
+		close(l)
+		metatest.OK(t, <-truncated)
+		writeAt(t, f, want[stripe:stripe+4096], stripe)
+		metatest.OK(t, f.Sync(t.Context()))
+		compare(t, openFile(t, newClient(t, d), f.Inode()), want, len(want))
+	})
+}
+
+// Readers would take the hole for a lost append, if its client died before the report.
+func TestAPunchOfTheEndIsReportedFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var punching atomic.Pointer[client.File]
+		d := newCluster(t)
+		look := func(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf, send metatest.Call) (transport.Reply, error) {
+			if f := punching.Load(); f != nil && op == wire.OpPrepare {
+				if a, err := d.Admin().Meta.GetattrLazy(ctx, f.Inode()); err != nil || a.Filled.Last > 5000 {
+					t.Errorf("the service still has %+v: %v", a.Filled, err)
+				}
+			}
+			return send(ctx, op, hdr, src, dst)
+		}
+		f := createFile(t, newClientWith(t, d, client.Config{Transport: &tap{call: look}}), "/punched")
+		writeAt(t, f, pattern(1, 4*unit), 0)
+		metatest.OK(t, f.Sync(t.Context()))
+		punching.Store(f)
+		metatest.OK(t, f.Punch(t.Context(), 5000, 4*unit))
+	})
+}
