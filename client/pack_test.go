@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"rfs"
 	"rfs/client"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metatest"
 )
 
 // makeSmall makes n small files in a new directory, and returns their bytes by name.
@@ -127,4 +129,42 @@ func testTimesOfPackedFiles(t *testing.T) {
 			}
 		}
 	}
+}
+
+// The first file of a pack loses its last name before the service has heard of the others.
+func TestALockFileTakesNoPackAlong(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, ctx := newCluster(t), t.Context()
+		a, must := newClient(t, d), metatest.Must[attr.Attr](t)
+		makeSmall(t, a, "locks", 20)
+		dir := must(a.Walk(ctx, "/locks")).Inode
+		put := func(name string) rfs.InodeID {
+			f := createFile(t, a, "/locks/"+name)
+			writeAt(t, f, pattern(1, 100), 0)
+			metatest.OK(t, f.Close(ctx))
+			return f.Inode()
+		}
+		for i := range 20 { // work on linked files gets the client their link group
+			must(a.Link(ctx, must(a.Lookup(ctx, dir, fmt.Sprint(i))).Inode, dir, fmt.Sprint("link", i)))
+		}
+		for i := range 200 {
+			f := must(a.Lookup(ctx, dir, fmt.Sprint("link", i%20)))
+			must(a.Link(ctx, f.Inode, dir, "third"))
+			must(a.Unlink(ctx, dir, "third"))
+			time.Sleep(10 * time.Millisecond)
+		}
+		const rounds = 4
+		for i := range rounds {
+			must(a.Link(ctx, put("tmp"), dir, "lock"))
+			must(a.Unlink(ctx, dir, "tmp"))
+			must(a.Unlink(ctx, dir, "lock"))
+			put(fmt.Sprint("result", i))
+			metatest.OK(t, a.SyncDir(ctx, dir))
+		}
+		time.Sleep(10 * time.Second)
+		b := newClient(t, d)
+		for i := range rounds {
+			compare(t, openPath(t, b, fmt.Sprint("/locks/result", i), client.OpenRead), pattern(1, 100), 100)
+		}
+	})
 }

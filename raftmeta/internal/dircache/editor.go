@@ -153,6 +153,7 @@ func (ed *Editor) removeHere(cmd *metapb.Command) (a attr.Attr, ok bool) {
 		d.attr.Nlink--
 		ed.table.drop(a.Inode)
 	case in.isGroup() && a.Nlink == 0:
+		ed.backlog.keepFromPacks(a.Inode)
 		ed.table.put(in, attr.NameInGroup(a.Inode), nil)
 	}
 	d.attr.Touch(-1, cmd.Time)

@@ -40,6 +40,7 @@ type madeFile struct {
 	sealed   bool   // no more changes may merge into the Create
 	open     bool   // the Create's open for writing still lasts, and no Setattr has set the size
 	withheld bool   // the Create must not be sent yet
+	replaced bool   // a rename has taken its name, so that a Close may end it
 	// reopened means that the file's next bytes must not survive a crash unless the changes after the Create do.
 	reopened bool
 	later    []*metapb.Setattr // the changes of its attributes since the Create
@@ -56,6 +57,9 @@ type PackedFile struct {
 // noteMade updates q.made for a change that was just added. q.mu is held.
 func (q *Backlog) noteMade(d *deferred) {
 	op, set := d.cmd.GetCreate(), d.cmd.GetSetattr()
+	if old := q.made[d.on[3]]; old != nil && d.cmd.GetRename() != nil {
+		old.replaced = true
+	}
 	switch m := q.made[d.on[2]]; {
 	case op.GetMade() != nil:
 		q.made[d.on[2]] = &madeFile{create: op, number: q.added, open: attr.OpenMode(op.GetOpen())&attr.OpenWrite != 0}
@@ -65,8 +69,20 @@ func (q *Backlog) noteMade(d *deferred) {
 	case m != nil && (d.cmd.GetUnlink() != nil && !attr.IsGroup(d.on[1]) || set != nil && set.Size != nil):
 		// Unlinks in a link group are excluded, because such a file may still have another name.
 		m.open, m.withheld = false, false
+	case m != nil && m.replaced && d.cmd.GetClose() != nil: // see keepFromPacks
+		m.open, m.withheld = false, false
 	case m != nil && set != nil:
 		m.later = append(m.later, set)
+	}
+}
+
+// keepFromPacks notes that an unreported file is about to end. In a pack it could be the only reported file, and take
+// the pack along.
+func (q *Backlog) keepFromPacks(ino rfs.InodeID) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if m := q.made[ino]; m != nil {
+		m.open, m.withheld = false, false
 	}
 }
 
