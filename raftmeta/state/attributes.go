@@ -5,6 +5,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"google.golang.org/protobuf/proto"
+
 	"rfs"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -156,6 +158,10 @@ func (ns *names) commitTo(t *Tx, n *Inode, op *metapb.Commit) {
 	if op.GetMtime() != 0 || op.Written == nil && ns.cluster.has(placement.Version7) {
 		// A close that gave up sends no report of its writes, so the bytes may have changed.
 		t.noteContent(n)
+	}
+	if op.Place != nil && op.GetPlace().GetPack() == 0 && n.Place.Pack == 0 && op.GetMtime() == 0 && ns.cluster.has(placement.Version9) {
+		op = proto.CloneOf(op) // another client has taken the file out of its pack first, and may have truncated it
+		op.Run = nil
 	}
 	shared := (n.Filled.Unsure > 0 || op.GetUnsent() > 0) && ns.grants.hasWriters(n.Inode)
 	if shared && !n.Filled.Doubt { // the unsure bytes may be another client's

@@ -243,7 +243,8 @@ func (fb *fallbacks) fallBack(t *Tx, x *metapb.Probed, index uint64) {
 	}
 	aside := fmt.Appendf(nil, "%s.%s-%d", name[:min(len(name), rfs.MaxName-32)], suffix, uint64(moved.Inode))
 	to := t.findEntry(d.Inode, aside)
-	if n.ext.content > index || ns.grants.mayBeWritten(ino) || !isGone && (to.ent.typ != 0 || to.isFull()) {
+	hasMoved := n.Place.Pack != 0 && n.Change > index // the probe may have asked for a pack that was rewritten
+	if n.ext.content > index || hasMoved || ns.grants.mayBeWritten(ino) || !isGone && (to.ent.typ != 0 || to.isFull()) {
 		return
 	}
 	fb.remove(t, ino, old)

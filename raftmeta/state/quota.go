@@ -409,6 +409,9 @@ func (ac *accounts) countDirs(t *Tx, op *metapb.CountStep) *metapb.Response {
 				return true, nil
 			}
 			if n := t.readNode(x.inode); n != nil && !n.keepsAccount(d) {
+				if ac.cluster.has(placement.Version9) && !n.IsDir() && home(n.Account) != home(d.Account) && t.inSnapshot(n) {
+					return true, nil // a snapshot has it under another name
+				}
 				if t.versions != nil && t.versions.catalog.hasSnapshots(d.Account) && home(n.Account) != home(d.Account) {
 					// This hides the inode from the new account's existing snapshots.
 					n.Change = t.index

@@ -492,3 +492,20 @@ func TestCutOffBytesCountUntilWritersKnow(t *testing.T) {
 	reserve(limit, wire.StatusOK)
 	f.checkCounters()
 }
+
+func TestANewQuotaTakesNoFileOutOfASnapshot(t *testing.T) {
+	f := newFS(t)
+	for _, line := range []string{"mkdir a", "mkdir b", "touch a/x", "link a/x b/y"} {
+		f.run(line)
+	}
+	counted := func(dir string) {
+		for f.quota(dir, attr.Quota{}); f.count(); {
+		}
+	}
+	counted("a")
+	owner := user{fs: f, dir: f.ino("a")}
+	tag := owner.snapshot("s")
+	if counted("b"); treeIn(owner, tag)["x"] == 0 {
+		t.Error("the snapshot has lost the file")
+	}
+}
