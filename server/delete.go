@@ -45,7 +45,8 @@ func (s *Server) purge(ctx context.Context, q *request) {
 	rep := s.eachInode(ctx, q, &r, func(_ *wire.InodeReply, ino rfs.InodeID) error {
 		return q.t.dropShards(ino)
 	})
-	if n := q.t.purged.Load(); rep != nil && rep.Next == 0 && q.c.Flags&wire.FlagDurable != 0 && n > q.t.purgedSafe.Load() {
+	// A shard that the target has dropped for another reason could come back after a power cut, too.
+	if n := q.t.purged.Load() + uint64(q.t.reclaim.Outdated()); rep != nil && rep.Next == 0 && q.c.Flags&wire.FlagDurable != 0 && n > q.t.purgedSafe.Load() {
 		if err := q.t.store.Sync(ctx); err != nil {
 			q.failStore(err)
 			return

@@ -38,7 +38,9 @@ func (s *Server) prepare(ctx context.Context, q *request) {
 	unordered := verdict == stripe.Accept && q.t.mayMissBase(sl, &p)
 	q.leaveQueue()
 	if err == nil && verdict == stripe.Held && mayReplace(&p) {
-		verdict, err = q.t.admitRepair(ctx, s, &p)
+		if verdict, err = q.t.admitRepair(ctx, s, &p); verdict == stripe.Accept && p.Session != 0 && p.Flags&wire.FlagReplace == 0 {
+			verdict = s.repairInstead(q, &p)
+		}
 	}
 	if err != nil {
 		q.failStore(err)
@@ -154,6 +156,15 @@ func (t *target) admitRepair(ctx context.Context, s *Server, p *wire.Prepare) (s
 		return stripe.Held, nil
 	}
 	return stripe.Accept, nil
+}
+
+// repairInstead answers a client's repair of a corrupt shard by one of the target's own. Clients up to release 0.4 send
+// these, and pad the shard with zeros that could become part of the file.
+func (s *Server) repairInstead(q *request, p *wire.Prepare) stripe.Verdict {
+	if s.healer.RepairCorrupt(&q.t.chores, p.Common, stripe.ID{Tag: p.Tag, Kind: p.Kind()}) {
+		return stripe.Held
+	}
+	return stripe.Busy
 }
 
 // refuse answers a PREPARE or RETAG that was not accepted.

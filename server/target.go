@@ -52,7 +52,7 @@ type target struct {
 	tenant     tenant
 	space      space
 	purged     atomic.Uint64 // rises with each deletion (dropShards)
-	purgedSafe atomic.Uint64 // the value of purged when the last flush for a PURGE began
+	purgedSafe atomic.Uint64 // the sum of purged and Reclaimer.Outdated when the last flush for a PURGE began
 
 	probing sync.Mutex // allows only one disk probe at a time
 

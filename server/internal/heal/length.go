@@ -72,16 +72,22 @@ func (j *Job) hasNextStripe(ctx context.Context) bool {
 	return false
 }
 
-// mayHaveBytes asks a member whether the stripe has bytes. Without an answer it returns true, because needless zeros do
-// less harm than a file that is cut.
+// mayHaveBytes asks a Whole member whether the stripe has bytes, or after a power cut all that could have them. Without
+// their answers it returns true, because needless zeros do less harm than a file that is cut.
 func (j *Job) mayHaveBytes(ctx context.Context) bool {
-	for i, m := range slices.Backward(j.View.Members) {
-		if !m.Whole || m.Pos > 0 && int(m.Pos) < j.View.K { // a short stripe skips these positions
-			continue
-		}
-		if _, stored, err := j.Query(ctx, i, rfs.Tag{}); err == nil {
-			return slices.ContainsFunc(stored, func(v stripe.Version) bool { return v.Length > 0 })
+	may, asked := !j.View.Informed, false
+	for _, whole := range []bool{true, false} {
+		for i, m := range slices.Backward(j.View.Members) {
+			if m.Whole != whole || m.Pos > 0 && int(m.Pos) < j.View.K { // a short stripe skips these positions
+				continue
+			}
+			_, stored, err := j.Query(ctx, i, rfs.Tag{})
+			has := slices.ContainsFunc(stored, func(v stripe.Version) bool { return v.Length > 0 })
+			if err == nil && (whole || has) {
+				return has
+			}
+			may, asked = may || err != nil, asked || m.Holder
 		}
 	}
-	return true
+	return may || !asked
 }

@@ -33,7 +33,8 @@ func (j *Job) CheckParity(ctx context.Context, tag rfs.Tag, replace bool) (odd [
 	return odd, nil
 }
 
-// findOdd compares one range of the shards at a time, and stops at the first that does not fit.
+// findOdd compares one range of the shards at a time. It goes on after a misfit, since a repair must not read a second
+// one.
 func (j *Job) findOdd(ctx context.Context, id stripe.ID) (odd []uint8, err error) {
 	parts, w, err := j.queryParts(ctx, id)
 	if err != nil {
@@ -51,7 +52,7 @@ func (j *Job) findOdd(ctx context.Context, id stripe.ID) (odd []uint8, err error
 		return nil, err
 	}
 	defer chore.Release(bufs)
-	for off := 0; off < length && len(odd) == 0 && err == nil; off += window {
+	for off := 0; off < length; off += window {
 		n := min(window, length-off)
 		shards := make([][]byte, j.View.K+j.View.M)
 		for i, m := range j.View.Members {
@@ -68,9 +69,16 @@ func (j *Job) findOdd(ctx context.Context, id stripe.ID) (odd []uint8, err error
 		for i := range spare {
 			spare[i] = bufs[len(shards)+i].Bytes()[:n]
 		}
-		odd, err = parts.Odd(shards, spare)
+		more, err := parts.Odd(shards, spare)
+		if err != nil {
+			return more, err
+		}
+		odd = slices.Compact(slices.Sorted(slices.Values(append(odd, more...))))
 	}
-	return odd, err
+	if len(odd) > j.View.M {
+		return odd, parity.ErrUndecided
+	}
+	return odd, nil
 }
 
 // queryParts returns the lengths and the write set of a version. It returns no parts if a member of the write set does

@@ -461,7 +461,7 @@ func (r *Resync) dropStraysOf(sl peer.Slot, swept *placement.Map) error {
 			return err
 		}
 		if pos := int(sh.Key.Shard); pos == member || pos == incoming {
-			if (member < 0 || incoming < 0) && !r.unswept[sl.Ref()] {
+			if incoming < 0 && !r.unswept[sl.Ref()] {
 				break // all shards in this slot have the same position, so the first one decides
 			}
 			continue

@@ -93,6 +93,11 @@ func (r *Reclaimer) Free(c Claim) error {
 	return err
 }
 
+// Outdated counts the granted claims for complete versions that their slot has gone on without.
+func (r *Reclaimer) Outdated() int64 {
+	return r.freed[outvoted].Load() + r.freed[givenUp].Load() + r.freed[moved].Load() + r.freed[stranded].Load()
+}
+
 // AddFreed adds the number of granted claims for each reason to sums.
 func (r *Reclaimer) AddFreed(sums map[string]int64) {
 	for i, name := range names {
