@@ -102,5 +102,8 @@ func (ino *inode) announceHole(ctx context.Context, off, end int64) error {
 	if !misleads {
 		return nil
 	}
-	return ino.attrs.commit(ctx)
+	if err := ino.attrs.commit(ctx); err != nil {
+		return err
+	}
+	return ino.fs.meta.Settle(ctx, ino.id)
 }

@@ -426,8 +426,8 @@ func TestTargetSilentWhileWriting(t *testing.T) {
 	check(t, f, want, 1<<20)
 }
 
-// Bytes that rot on a target are rebuilt from the others, and written again.
-func TestCorruptShardIsRepaired(t *testing.T) {
+// Bytes that rot on a target are rebuilt from the others.
+func TestCorruptShardIsRebuilt(t *testing.T) {
 	c := small(t)
 	fs := c.client(Config{ReadAhead: -1})
 	f := create(t, fs, "a")
@@ -436,30 +436,11 @@ func TestCorruptShardIsRepaired(t *testing.T) {
 	syncFile(t, f)
 	_, s := c.targetOf(f.Inode(), 0, 1)
 	key := rfs.ShardKey{Inode: f.Inode(), Shard: 1}
-	corrupt := true
-	s.Answer(func(op wire.Op, c wire.Common, hdr []byte) (wire.Status, []byte, bool) {
-		if op == wire.OpRead && c.Key == key && corrupt {
-			return wire.StatusCorrupt, nil, true
-		}
-		if op == wire.OpPrepare && c.Flags&wire.FlagRepair != 0 {
-			corrupt = false
-		}
-		return 0, nil, false
+	s.Answer(func(op wire.Op, c wire.Common, _ []byte) (wire.Status, []byte, bool) {
+		return wire.StatusCorrupt, nil, op == wire.OpRead && c.Key == key
 	})
-	s.Mu.Lock()
-	v, _ := s.Base(key)
-	right := bytes.Clone(v.Data)
-	v.Data[5000] ^= 1
-	s.Mu.Unlock()
 	check(t, f, want, 100_000)
-	waitFor(t, func() bool { return fs.Stats().Repairs > 0 })
-	s.Mu.Lock()
-	if !bytes.Equal(v.Data, right) {
-		t.Error("the shard was not rewritten")
-	}
-	s.Mu.Unlock()
-	check(t, f, want, 100_000)
-	if s := fs.Stats(); s.CRCFailures == 0 || s.DegradedReads == 0 {
+	if s := fs.Stats(); s.Repairs == 0 || s.CRCFailures == 0 || s.DegradedReads == 0 {
 		t.Errorf("%+v", s)
 	}
 }

@@ -133,7 +133,7 @@ func (er *endRepair) checkEnd(ctx context.Context, use endUse) error {
 		er.filled.SetShort(end, change, mark)
 		return nil
 	case absent && end > 0:
-		err = er.cutBack(ctx, end, func() bool { now, _ := er.doubtfulEnd(); return now == last })
+		err = er.cutLostEnd(ctx, last)
 	case absent && use != toWrite:
 		return nil
 	}
@@ -264,8 +264,23 @@ func checkLast(ctx context.Context, o *stripeio.Object, stripe uint32, in int64)
 	return err
 }
 
-// cutBack truncates the file to end, if needed still returns true once the client holds the lock for appends.
-func (er *endRepair) cutBack(ctx context.Context, end int64, needed func() bool) error {
+// cutLostEnd truncates a file whose stored bytes still end before last. Another client may have cut the file meanwhile
+// and appended as many bytes, or sent some of them again.
+func (er *endRepair) cutLostEnd(ctx context.Context, last int64) error {
+	return er.cutBack(ctx, func() (int64, bool, error) {
+		if now, _ := er.doubtfulEnd(); now != last {
+			return 0, false, nil
+		}
+		end, err := er.storedEnd(ctx, last)
+		if err == nil && end == 0 {
+			err = stripeio.ErrAbsent
+		}
+		return end, end < last, err
+	})
+}
+
+// cutBack takes the lock for appends, and then lets decide say whether to truncate the file, and where.
+func (er *endRepair) cutBack(ctx context.Context, decide func() (end int64, cuts bool, err error)) error {
 	fs := er.fs
 	f, err := fs.Open(ctx, er.id, OpenWrite)
 	if err != nil {
@@ -277,7 +292,11 @@ func (er *endRepair) cutBack(ctx context.Context, end int64, needed func() bool)
 	if err = er.appender.lockAppends(ctx); err == nil {
 		_, err = fs.Getattr(ctx, er.id)
 	}
-	if err == nil && needed() {
+	end, cuts := int64(0), false
+	if err == nil {
+		end, cuts, err = decide()
+	}
+	if err == nil && cuts {
 		fs.log.Warn("the end of a file was lost before it was durable: the file is shorter now", "inode", er.id, "size", end)
 		_, err = f.ino.truncateAs(ctx, attr.SetAttr{Size: &end}, change{repairs: true})
 	}

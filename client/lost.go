@@ -88,7 +88,8 @@ func (fs *FS) stillNeeded(ctx context.Context, c *stripeio.Copy, written time.Ti
 	if err != nil || a.Object() != c.ID || a.Writers || len(a.Trims) > 0 {
 		return false, err
 	}
-	if c.End() > max(a.Size, unreported) { // an earlier session may have ended before it reported the size
+	// An earlier session may have ended before it reported the size. In this one, the write may still be under way.
+	if c.End() > max(a.Size, unreported) && (c.Session() != fs.targets.Session() || !fs.tracksLosses()) {
 		return false, nil
 	}
 	if fs.tracksLosses() {

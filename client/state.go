@@ -101,11 +101,9 @@ func (st *fileState) adoptShared(s attr.Shared) {
 	}
 }
 
-// adoptTruncated is like adopt, but may lower the size, and takes mu itself. The caller holds the gate exclusively,
-// and has reported all earlier sizes.
+// adoptTruncated is like adopt, but may lower the size. The caller holds mu and the gate exclusively, and has reported
+// all earlier sizes.
 func (st *fileState) adoptTruncated(a *attr.Attr) {
-	st.mu.Lock()
-	defer st.mu.Unlock()
 	if st.grants.Alone() {
 		st.size.Truncate(a)
 	}

@@ -14,7 +14,7 @@ type Stats struct {
 	HedgedReads             int64 // degraded reads caused by a slow target
 	ReadsAround             int64 // degraded reads that skipped the target without asking it
 	CRCFailures             int64 // blocks with a wrong checksum
-	Repairs                 int64 // shards rewritten because of a wrong checksum
+	Repairs                 int64 // reads of a shard that were rebuilt because of a wrong checksum
 	Resolves                int64 // versions that a slot's leader had to settle
 	ReadAheadHits           int64
 	Recalls                 int64 // leases given back

@@ -109,7 +109,7 @@ func (er *endRepair) cutTorn(ctx context.Context) error {
 		er.vouch()
 		return nil
 	}
-	if err := er.cutBack(ctx, end, func() bool { now, _, is := er.tornNow(); return is && now == f }); err != nil {
+	if err := er.cutBack(ctx, func() (int64, bool, error) { now, _, is := er.tornNow(); return end, is && now == f, nil }); err != nil {
 		return err
 	}
 	return er.cutTorn(ctx) // another client may have cut the file first

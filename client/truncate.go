@@ -44,9 +44,8 @@ func (ino *inode) truncateAs(ctx context.Context, set attr.SetAttr, c change) (a
 	for {
 		ino.mu.Lock()
 		open := ino.opens.Writers() > 0
-		clean := ino.grants.Alone() && size >= max(ino.size.Now(), ino.blank.ZerosFrom()) &&
-			!ino.truncations.Unfinished() && ino.fs.leaseHolds()
 		ino.mu.Unlock()
+		clean := ino.resizer.cutsNothing(size)
 		if !open {
 			return a, ErrClosed
 		}
@@ -64,7 +63,7 @@ func (ino *inode) truncateAs(ctx context.Context, set attr.SetAttr, c change) (a
 		} else if err = ino.ranges.writeThrough(ctx); err == nil {
 			a, err = ino.resizer.shrink(ctx, size, set)
 		}
-		if !errors.Is(err, rfs.ErrWouldBlock) { // otherwise another client has acquired a range lease meanwhile
+		if !errors.Is(err, rfs.ErrWouldBlock) { // otherwise another client has acquired a lease meanwhile
 			return a, err
 		}
 	}
@@ -80,6 +79,14 @@ type resizer struct {
 	attrs      *reporter
 	redirector *redirector
 	gate       *changeGate
+}
+
+// cutsNothing reports whether the targets are known to have no bytes beyond size.
+func (rs *resizer) cutsNothing(size int64) bool {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	return rs.grants.Alone() && size >= max(rs.size.Now(), rs.blank.ZerosFrom()) &&
+		!rs.truncations.Unfinished() && rs.fs.leaseHolds()
 }
 
 // shrink truncates a file that may have bytes beyond the new size.
@@ -150,6 +157,9 @@ func (rs *resizer) setSize(ctx context.Context, set attr.SetAttr) (attr.Attr, er
 		return attr.Attr{}, err
 	}
 	defer rs.attrs.endTurn()
+	if set.Tag.IsZero() && !rs.cutsNothing(*set.Size) { // a recall waits for the turn, but may have come before
+		return attr.Attr{}, rfs.ErrWouldBlock
+	}
 	unlock, err := rs.redirector.lockEnd(ctx, *set.Size)
 	if err != nil {
 		return attr.Attr{}, err
@@ -162,6 +172,8 @@ func (rs *resizer) setSize(ctx context.Context, set attr.SetAttr) (attr.Attr, er
 		return a, err
 	}
 	told(a)
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
 	rs.adoptTruncated(&a)
 	return a, nil
 }

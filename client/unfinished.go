@@ -155,13 +155,32 @@ func (cg *changeGate) finishTruncations(ctx context.Context) error {
 	if err := cg.attrs.commit(ctx); err != nil {
 		return err
 	}
-	a, err := cg.fs.meta.GetattrLazy(ctx, cg.id)
+	a, err := cg.fetchTruncated(ctx)
 	if err != nil {
 		return err
 	}
-	cg.adoptTruncated(&a)
 	cg.unpacker.learnPlace(&a)
 	return cg.trim(ctx, &a, math.MaxInt64)
+}
+
+// fetchTruncated adopts the service's attributes, even if that lowers the size. It asks again if the client has got the
+// write lease meanwhile, since another may have written before that.
+func (cg *changeGate) fetchTruncated(ctx context.Context) (attr.Attr, error) {
+	cg.mu.Lock()
+	defer cg.mu.Unlock()
+	for {
+		grant := cg.grants.Number
+		cg.mu.Unlock()
+		a, err := cg.fs.meta.GetattrLazy(ctx, cg.id)
+		cg.mu.Lock()
+		if err != nil {
+			return a, err
+		}
+		if !cg.grants.Alone() || cg.grants.Number == grant {
+			cg.adoptTruncated(&a)
+			return a, nil
+		}
+	}
 }
 
 // trim carries out the truncations in a.Trims on the targets, and asks the service to drop their records. No byte was

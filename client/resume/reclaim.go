@@ -40,7 +40,8 @@ type openFile struct {
 type claim struct {
 	session rfs.SessionID
 	client.Remains
-	done chan struct{} // closed when the file is reclaimed
+	done   chan struct{} // closed when the file is reclaimed
+	passed atomic.Bool   // a recall has stopped waiting for that
 }
 
 // file returns the entry of a file, and creates it if necessary. mu is held.
@@ -203,7 +204,7 @@ func (of *openFile) restore(ctx context.Context, c *client.FS, untouched bool) e
 	case untouched && (len(cl.Unwritten) > 0 || cl.End > 0):
 		err = of.rewrite(ctx, c)
 	case len(cl.Unwritten) > 0:
-		err = errors.New("another client may have written the file")
+		err = errTouched
 	}
 	if err == nil || cutShort(ctx, err) {
 		return err
@@ -225,7 +226,12 @@ func (of *openFile) rewrite(ctx context.Context, c *client.FS) error {
 	}
 	h := of.handles[i].handle.Load()
 	for _, p := range of.claim.Unwritten {
-		if err := persist(ctx, func() error { return h.Rewrite(ctx, p) }); err != nil {
+		if err := persist(ctx, func() error {
+			if err := of.checkUntouched(ctx, c); err != nil {
+				return err
+			}
+			return h.Rewrite(ctx, p)
+		}); err != nil {
 			return err
 		}
 	}
@@ -233,6 +239,21 @@ func (of *openFile) rewrite(ctx context.Context, c *client.FS) error {
 		return errors.New("the targets lack the end of the file")
 	}
 	return nil
+}
+
+var errTouched = errors.New("another client may have written the file")
+
+// checkUntouched asks the service again, once a recall has let another client pass.
+func (of *openFile) checkUntouched(ctx context.Context, c *client.FS) error {
+	if !of.claim.passed.Load() {
+		return nil
+	}
+	spared, err := c.Untouched(ctx, of.id, of.claim.session)
+	if err == nil && spared&attr.UseWrite == 0 {
+		of.oldPages.Store(true)
+		return errTouched
+	}
+	return err
 }
 
 // recallTime limits how long a recall waits for a file to be reclaimed, because reclaiming may in turn be waiting for
@@ -250,6 +271,7 @@ func (fs *FS) recalled(id rfs.InodeID) {
 	fs.mu.Unlock()
 	if cl != nil {
 		pause.Until(context.Background(), recallTime, cl.done)
+		cl.passed.Store(true)
 	}
 	fs.recall(id)
 }

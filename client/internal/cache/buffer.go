@@ -27,6 +27,7 @@ type Buffer struct {
 	lastTry     uint64 // number of the last attempt, counted over the whole file
 	lastRefused uint64 // number of the last attempt after which the buffer was kept as refused, or 0
 	resting     bool   // the buffer was refused and kept, and no retry is under way
+	discarded   bool   // the file was closed during an attempt
 	copying     bool   // a write copies into the buffer without the lock
 	inOrder     bool   // a sequential writer started the buffer at its first byte
 	raised      int64  // bytes acquired from Memory.Streams

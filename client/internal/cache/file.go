@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -148,10 +149,10 @@ func (f *File) Discard() {
 		f.dropDirty(b)
 	}
 	for _, b := range f.inFlight {
+		if b.discarded = true; b.mustKeep && f.err == nil { // otherwise a new session writes the bytes again, or fails their handles
+			f.Lost.Unsynced = cmp.Or(b.err, errAbandoned)
+		}
 		if f.unlistRefused(b) {
-			if f.err == nil { // otherwise a new session writes the bytes again, or fails their handles
-				f.Lost.Unsynced = b.err
-			}
 			f.endFlight(b)
 		}
 	}

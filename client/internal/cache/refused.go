@@ -133,13 +133,21 @@ func (f *File) GiveAway(ctx context.Context) error {
 		f.mu.Unlock()
 	}()
 	for {
-		if err := f.Flush(ctx); err != nil || !f.mustWait() {
+		// A soft mount's Flush may time out before the attempts do.
+		if err := f.Flush(ctx); err == nil && !f.mustWait() || err != nil && f.isBeyondWaiting() {
 			return err
 		}
 		if err := work.Pause(ctx, 100*time.Millisecond, nil); err != nil {
 			return err
 		}
 	}
+}
+
+// isBeyondWaiting reports whether the file has failed, or has its lease again.
+func (f *File) isBeyondWaiting() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.err != nil || f.owner.Alone()
 }
 
 // mustWait reports whether a recall has to wait for refused bytes. It drops them once keepUntil has passed.

@@ -43,10 +43,23 @@ func (f *File) startAttempt(b *Buffer) {
 	f.owner.Send(b)
 }
 
+// Wanted fails if the file was closed, or all writes into b have failed. Their locks and leases may have gone to other
+// clients since.
+func (b *Buffer) Wanted() error {
+	b.file.mu.Lock()
+	defer b.file.mu.Unlock()
+	if b.discarded || !b.mustKeep && b.waiters == 0 {
+		return ErrClosed
+	}
+	return nil
+}
+
 // Land handles the result of an attempt to write b.
 func (f *File) Land(b *Buffer, err error) {
 	c := f.cache
-	f.Stripes().NoteWriteBack(err)
+	if !errors.Is(err, ErrClosed) { // no target has refused it
+		f.Stripes().NoteWriteBack(err)
+	}
 	f.mu.Lock()
 	for _, s := range f.streams {
 		s.overwritten(b)
@@ -57,7 +70,7 @@ func (f *File) Land(b *Buffer, err error) {
 	again := b.err != nil && err == nil
 	b.tries, b.err = b.tries+1, err
 	switch {
-	case err == nil, f.err != nil, !f.owner.IsOpen(): // if the file is closed, its last close has reported the error
+	case err == nil, f.err != nil, b.discarded, !f.owner.IsOpen(): // if the file is closed, its last close has reported the error
 		f.endFlight(b)
 	case !b.mustKeep: // all writes that have bytes in b wait for it, and fail
 		f.endFlight(b)
@@ -125,6 +138,8 @@ func (f *File) Flush(ctx context.Context) error {
 
 // ErrClosed ends the wait of a write whose bytes were discarded.
 var ErrClosed = errors.New("client: closed")
+
+var errAbandoned = errors.New("the file was closed before its last bytes had reached the targets")
 
 // detach removes b from the dirty set and from the list.
 func (f *File) detach(b *Buffer) {

@@ -410,7 +410,7 @@ func (r *Fetch) mend(ctx context.Context) (again bool, err error) {
 			// The old reply is dropped, because the rebuilt piece may include overlays that its target did not have.
 			pc.state, pc.reply = pieceRead, wire.ReadReply{}
 			if pc.corrupt {
-				r.obj.repair(r.stripe, pc.shard)
+				r.ts.counts.Repairs.Inc()
 			}
 		case ctx.Err() != nil:
 			return false, context.Cause(ctx)

@@ -20,7 +20,7 @@ import (
 //
 // The program can change the buffer at any time, so a wrong checksum there proves nothing. After any problem,
 // including a slow or missing target, the client waits for all READs and reads the whole range again through the
-// arena. Only that second read blames a target, rebuilds or repairs. Targets check each block before they send it, so
+// arena. Only that second read blames a target, or rebuilds. Targets check each block before they send it, so
 // the buffer never gets bytes of another file.
 
 // A cellRead is the READ of consecutive cells of a shard, of which the first and the last may be partial. It implements

@@ -54,6 +54,9 @@ type Copy struct {
 // Clock returns the clock in the tag with which the copy was written.
 func (c *Copy) Clock() uint64 { return c.tag.HLC }
 
+// Session returns the session that wrote the copy.
+func (c *Copy) Session() rfs.SessionID { return c.tag.Session }
+
 func (c *Copy) size() int64 { return int64(cap(c.payload)) + copyOverhead }
 
 // sentCopies holds the copies, oldest first.
@@ -213,44 +216,63 @@ func (ts *Targets) ResendLost(with Resender) {
 	}
 }
 
-var errSuperseded = errors.New("a later change has replaced the write")
+var (
+	errSuperseded = errors.New("a later change has replaced the write")
+	// errBelowFloor makes a resend begin again. The floor of a restarted target may hide the tag of a later write.
+	errBelowFloor = errors.New("a target has refused the tag")
+)
+
+// A resending sends the copies of one slot again, and knows its own versions.
+type resending struct {
+	Resender
+	ts      *Targets
+	written map[rfs.InodeID]time.Time
+	seqs    map[uint32]bool      // a write keeps its Seq under any tag
+	clocks  map[stripeClock]bool // a fold that ends with it keeps its clock
+}
+
+type stripeClock struct {
+	object rfs.InodeID
+	stripe uint32
+	clock  uint64
+}
 
 // resendAll resends the copies of one slot in their original order.
 func (ts *Targets) resendAll(with Resender, list []*Copy, written map[rfs.InodeID]time.Time) {
-	type foldable struct {
-		object rfs.InodeID
-		stripe uint32
-		clock  uint64
-	}
-	// A resent write keeps its Seq under any tag. A fold that ends with it keeps its clock.
-	again, folded := map[uint32]bool{}, map[foldable]bool{}
+	r := resending{with, ts, written, map[uint32]bool{}, map[stripeClock]bool{}}
 	for _, c := range list {
-		o, tag := ts.Object(c.ID, c.layout), ts.Tag() // writes that begin after the checks get higher tags
-		c.ResendClock = tag.HLC
-		needed, err := with.Needed(ts.work.Ctx, c, written[c.ID])
-		if err == nil && !needed {
-			continue
-		}
-		var top rfs.Tag
-		if err == nil {
-			err = o.settleBelow(ts.work.Ctx, c.stripe, tag)
-		}
-		if err == nil {
-			top, err = o.newestTag(ts.work.Ctx, c.stripe)
-		}
-		// That waits until the slot has recovered. The file may have been removed meanwhile.
-		isResent := top.Session == tag.Session && (again[top.Seq] || folded[foldable{c.ID, c.stripe, top.HLC}])
-		if needed = err == nil && (top.Less(c.tag) || isResent); needed {
-			needed, err = with.Needed(ts.work.Ctx, c, written[c.ID])
-		}
-		if err == nil && needed {
-			err = c.resend(ts.work.Ctx, with, o, tag, written[c.ID])
-			again[tag.Seq], folded[foldable{c.ID, c.stripe, c.ResendClock}] = true, true
+		err := errBelowFloor
+		for errors.Is(err, errBelowFloor) {
+			err = r.try(ts.work.Ctx, c)
 		}
 		if err != nil && !errors.Is(err, errSuperseded) && !errors.Is(err, rfs.ErrStale) && ts.work.Ctx.Err() == nil {
 			ts.log.Error("could not send a write again that the targets have lost", "inode", c.ID, "stripe", c.stripe, "err", err)
 		}
 	}
+}
+
+// try resends a copy, unless its file or its stripe has changed since.
+func (r *resending) try(ctx context.Context, c *Copy) error {
+	o, tag := r.ts.Object(c.ID, c.layout), r.ts.Tag() // writes that begin after the checks get higher tags
+	c.ResendClock = tag.HLC
+	if needed, err := r.Needed(ctx, c, r.written[c.ID]); err != nil || !needed {
+		return err
+	}
+	if err := o.settleBelow(ctx, c.stripe, tag); err != nil {
+		return err
+	}
+	top, err := o.newestTag(ctx, c.stripe)
+	isResent := top.Session == tag.Session && (r.seqs[top.Seq] || r.clocks[stripeClock{c.ID, c.stripe, top.HLC}])
+	if err != nil || !top.Less(c.tag) && !isResent {
+		return err
+	}
+	// That has waited until the slot had recovered. The file may have been removed meanwhile.
+	if needed, err := r.Needed(ctx, c, r.written[c.ID]); err != nil || !needed {
+		return err
+	}
+	err = c.resend(ctx, r.Resender, o, tag, r.written[c.ID])
+	r.seqs[tag.Seq], r.clocks[stripeClock{c.ID, c.stripe, c.ResendClock}] = true, true
+	return err
 }
 
 // End returns the offset in the file after the copy's last byte.
@@ -304,9 +326,10 @@ func (c *Copy) resend(ctx context.Context, with Resender, o *Object, tag rfs.Tag
 	w := o.newVersion(c.stripe, c.kind)
 	defer w.free()
 	w.above = func() error {
-		// Targets also refuse with a restarted target's clock, which has no session, and with this write's own tag
-		// after a resync has rolled it back. Neither is a later write.
-		if newer := w.core.newer; newer.Session != 0 && (newer.Session != tag.Session || newer.Seq != tag.Seq) {
+		switch newer := w.core.newer; {
+		case newer.Session == 0:
+			return cmp.Or(o.ts.Clock.Observe(newer.HLC), errBelowFloor)
+		case newer.Session != tag.Session || newer.Seq != tag.Seq: // else a resync has rolled this write back
 			return errSuperseded
 		}
 		c.ResendClock = w.core.newer.HLC + 1

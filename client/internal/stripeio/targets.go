@@ -79,8 +79,6 @@ type Targets struct {
 	fetches, versions sync.Pool           // of *Fetch and *version
 	watches           sync.Pool           // of *watch
 	readers           [2]readers          // by size class
-	repairing         sync.Map            // the rfs.ShardKey of each repair under way
-	repairs           *semaphore.Weighted // limits concurrent repairs
 	awaits            *semaphore.Weighted // limits the AWAITs in flight
 	pageReads         atomic.Uint32       // the last number given to a Pages
 
@@ -108,7 +106,7 @@ func New(cfg Config) *Targets {
 	}
 	ts := &Targets{
 		cfg: cfg, work: cfg.Work, counts: cfg.Counts, log: cfg.Logger, Clock: hlc.New(cfg.Clock),
-		awaits: semaphore.NewWeighted(maxAwaits), repairs: semaphore.NewWeighted(maxRepairs),
+		awaits: semaphore.NewWeighted(maxAwaits),
 	}
 	ts.lines.T = cfg.Transport
 	ts.news.changed.Store(new(make(chan struct{})))

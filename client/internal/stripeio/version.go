@@ -36,7 +36,8 @@ type version struct {
 
 	// above, if set, is called before the version is retagged, since a higher tag would overwrite other writes. If it
 	// returns an error, the write fails.
-	above func() error
+	above  func() error
+	source Source // as in Plan
 
 	core    writeCore
 	slot    *placement.Slot
@@ -107,7 +108,7 @@ func (w *version) reset() {
 
 func (w *version) free() {
 	w.reset()
-	w.obj, w.slot, w.above, w.core = nil, nil, nil, writeCore{}
+	w.obj, w.slot, w.above, w.source, w.core = nil, nil, nil, nil, writeCore{}
 	w.ts.versions.Put(w)
 }
 
@@ -126,7 +127,7 @@ func (w *version) commit(ctx context.Context, tag rfs.Tag) error {
 		}
 		return err
 	}
-	err := next(nil)
+	err := next(w.checkWanted())
 	first := w.slot
 	for err == nil {
 		switch w.core.step() {
@@ -321,13 +322,16 @@ func (w *version) common(l leg) wire.Common {
 
 // retag starts a new round, with a tag higher than all those that the targets named in their refusals.
 func (w *version) retag() error {
+	if err := w.checkWanted(); err != nil {
+		return err
+	}
 	if w.above != nil {
 		if err := w.above(); err != nil {
 			return err
 		}
 	}
 	err := w.ts.Clock.Observe(w.core.newer.HLC + 1) // a resend may take that
-	tag := w.core.tag // keep Session and Seq, which identify the write
+	tag := w.core.tag                               // keep Session and Seq, which identify the write
 	tag.HLC = w.ts.Clock.Now()
 	if w.above != nil { // raise the tag minimally, so that later writes get higher tags whatever the clocks say
 		tag.HLC = w.core.newer.HLC + 1
@@ -337,6 +341,13 @@ func (w *version) retag() error {
 		w.core.retag(tag)
 	}
 	return err
+}
+
+func (w *version) checkWanted() error {
+	if w.source == nil {
+		return nil
+	}
+	return w.source.Wanted()
 }
 
 // order asks the slot's leader for a turn. Without an answer the writers contend as before.

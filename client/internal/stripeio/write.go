@@ -24,12 +24,18 @@ type Plan struct {
 	// Synced says that the caller syncs the bytes before anybody relies on them, so that the client needs no copy to
 	// send them again.
 	Synced bool
+	// Source, if not nil, is asked before the write takes a tag, which puts it above the writes of other clients.
+	Source Source
 }
+
+// A Source has the bytes of a write. Wanted fails once it has given them up.
+type Source interface{ Wanted() error }
 
 // Write returns when the bytes of b are committed. They must not change meanwhile.
 func (o *Object) Write(ctx context.Context, b *stripebuf.Buffer, p Plan) error {
 	w := o.newVersion(b.Stripe, p.Kind)
 	defer w.free()
+	w.source = p.Source
 	if p.Together && w.writeTogether(ctx, b) == nil {
 		return nil
 	}

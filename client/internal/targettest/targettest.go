@@ -404,20 +404,15 @@ func (t *Target) prepare(h wire.Common, hdr, src []byte) (wire.Status, []byte) {
 	if !bytes.Equal(crcBytes(h.Key, v), crcs) {
 		return wire.StatusBadPayload, nil
 	}
-	if o := t.find(h.Key, v.Tag, v.kind); o != nil {
-		if h.Flags&wire.FlagRepair != 0 {
-			o.Data, o.length = v.Data, v.length
-		}
+	if t.find(h.Key, v.Tag, v.kind) != nil {
 		return wire.StatusOK, nil
 	}
-	if h.Flags&wire.FlagRepair == 0 {
-		top := t.Floors[h.Key]
-		for _, o := range t.Shards[h.Key] {
-			top = maxOf(top, o.Tag)
-		}
-		if !top.Less(v.Tag) {
-			return wire.StatusStaleTag, wire.AppendTagReply(nil, top)
-		}
+	top := t.Floors[h.Key]
+	for _, o := range t.Shards[h.Key] {
+		top = maxOf(top, o.Tag)
+	}
+	if !top.Less(v.Tag) {
+		return wire.StatusStaleTag, wire.AppendTagReply(nil, top)
 	}
 	t.Shards[h.Key] = append(t.Shards[h.Key], v)
 	t.sort(h.Key)
