@@ -227,8 +227,12 @@ func (fs *FS) endPacked(p *pack.Pack) {
 	for _, m := range p.Members {
 		f := m.File.(*heldFile)
 		ino := f.ino
+		isIdle := ino.gate.tryLock(exclusively) // a truncation would extend the file over its neighbours
+		if isIdle {
+			defer ino.gate.unlock(exclusively)
+		}
 		ino.mu.Lock()
-		if fs.opening[ino.id] == 0 && ino.deferred.packContent() == m.Content {
+		if isIdle && fs.opening[ino.id] == 0 && ino.deferred.packContent() == m.Content {
 			x := f.report()
 			x.Spec.Place, x.Spec.Unsynced = new(m.Place), p.Stripes.Unsynced()
 			list = append(list, x)

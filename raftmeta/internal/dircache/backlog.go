@@ -179,16 +179,10 @@ func (q *Backlog) Flush(ctx context.Context, inodes ...rfs.InodeID) error {
 	for _, ino := range inodes {
 		upTo = max(upTo, q.last[ino])
 	}
-	if upTo > 0 { // the caller may take a file out of its pack next, so the service must know the pack's other files
-		upTo = max(upTo, q.packed)
-	}
-	for q.told < upTo {
-		if !q.open {
-			return rfs.ErrSessionLost
-		}
-		q.authors.waits(ctx, upTo-q.told)
-		pause.Signal(q.hurry)
-		if err := q.awaitNews(ctx); err != nil {
+	// The caller may take a file out of its pack next, so the service must know the pack's other files. The first wait
+	// may itself cause that pack.
+	for i := 0; i < 2 && upTo > 0; i++ {
+		if err := q.awaitTold(ctx, max(upTo, q.packed)); err != nil {
 			return err
 		}
 	}
@@ -199,6 +193,21 @@ func (q *Backlog) Flush(ctx context.Context, inodes ...rfs.InodeID) error {
 				why = rfs.ErrSessionLost
 			}
 			return fmt.Errorf("changes of %v did not reach the metadata service: %w", ino, why)
+		}
+	}
+	return nil
+}
+
+// awaitTold hurries the reports until the service has the changes up to a number. mu is held.
+func (q *Backlog) awaitTold(ctx context.Context, upTo uint64) error {
+	for q.told < upTo {
+		if !q.open {
+			return rfs.ErrSessionLost
+		}
+		q.authors.waits(ctx, upTo-q.told)
+		pause.Signal(q.hurry)
+		if err := q.awaitNews(ctx); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -1,6 +1,8 @@
 package dircache
 
 import (
+	"cmp"
+
 	"rfs"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -37,6 +39,7 @@ func (q *Backlog) isWithholding() bool {
 type madeFile struct {
 	create   *metapb.Create
 	number   uint64 // the number of the Create in the backlog
+	returned uint64 // the number of the first return of a delegation after it, or 0
 	sealed   bool   // no more changes may merge into the Create
 	open     bool   // the Create's open for writing still lasts, and no Setattr has set the size
 	withheld bool   // the Create must not be sent yet
@@ -83,6 +86,15 @@ func (q *Backlog) keepFromPacks(ino rfs.InodeID) {
 	defer q.mu.Unlock()
 	if m := q.made[ino]; m != nil {
 		m.open, m.withheld = false, false
+	}
+}
+
+// noteReturn notes that the last change returns a delegation. Any unreported file may have moved into that directory.
+func (q *Backlog) noteReturn() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, m := range q.made {
+		m.returned = cmp.Or(m.returned, q.added)
 	}
 }
 
@@ -210,7 +222,7 @@ func (l lockedBacklog) mayPack(x *PackedFile, delegated bool, last uint64) bool 
 		return false
 	}
 	// If the directory went back before the pack's last name is reported, another session could empty the pack.
-	return delegated || l.q.last[rfs.InodeID(m.create.GetParent())] >= last
+	return delegated || l.q.last[rfs.InodeID(m.create.GetParent())] >= last && cmp.Or(m.returned, last) >= last
 }
 
 // pack puts the commit into a file's Create, and releases the Create for sending. It reports whether a Setattr

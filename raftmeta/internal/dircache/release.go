@@ -98,6 +98,7 @@ func (rl *releaser) giveBack(dir rfs.InodeID) (done int) {
 	}
 	f := &metapb.CloseOne{Inode: uint64(dir), Mode: uint32(attr.OpenRead | attr.OpenWrite | attr.Unwritten)}
 	rl.backlog.add(deferred{cmd: closeCommand(f, 0), on: concerns{0, 0, dir}})
+	rl.backlog.noteReturn()
 	return done
 }
 
