@@ -7,6 +7,7 @@ import (
 	"math"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -45,6 +46,7 @@ type file struct {
 	mapped        atomic.Bool   // pages were read through it for a writable mapping
 	flocked       atomic.Bool   // flock(2) was called for it
 	interrupted   atomic.Bool   // readPages has already failed a READ with EINTR during a drop
+	since         time.Time     // when it was opened
 	opener        uint32        // user who opened it, since a RELEASE names none
 	closed        func()        // returned by KernelTimes.KeepNew, and called at RELEASE; may be nil
 }
@@ -102,6 +104,7 @@ func (fs *fileSystem) opened(c *call, f *file, unprivileged bool, flags uint32, 
 	if f.noFlush = fs.opts.LocalLocks && f.access == unix.O_RDONLY && flags&unix.O_TRUNC == 0 && f.Size() <= smallFile; f.noFlush {
 		out.OpenFlags |= fuse.FOPEN_NOFLUSH
 	}
+	f.since = c.began
 	out.Fh = fs.files.add(f)
 	if keep {
 		out.OpenFlags |= fuse.FOPEN_KEEP_CACHE
@@ -430,6 +433,9 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *fuse.ReleaseIn) {
 	}
 	unlocked()
 	fs.trials.end(&f.trial)
+	if !f.direct && f.access != unix.O_WRONLY && c.began.Sub(f.since) > 24*time.Hour {
+		f.NoteRead() // the kernel may have served its reads all the time, and a purge would take it for unused
+	}
 	fs.kept.beginClose(f)
 	c.status(f.Close(c)) // for the log
 	if f.noFlush && f.oldAtime.Load() {

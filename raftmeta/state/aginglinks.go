@@ -27,6 +27,7 @@ const maxLinkSteps = 256
 // and a zero result keeps the link from being purged.
 type linkEnd struct {
 	missingIn *Inode   // if the link dangles, the directory that lacks the next name
+	missing   string   // that name
 	file, dir *Inode   // if the link leads to a regular file, that file and its directory
 	path      []string // the path of that file from the top of the tree
 }
@@ -57,7 +58,7 @@ func (v visitor) endOfLink(dir *Inode, path []byte, link *Inode) (linkEnd, error
 			if err != nil {
 				return linkEnd{}, err
 			} else if p.ent.typ == 0 {
-				return linkEnd{missingIn: dir}, nil
+				return linkEnd{missingIn: dir, missing: name}, nil
 			}
 			names, next = append(names, name), p.ent.inode
 		}
@@ -74,7 +75,7 @@ func (v visitor) endOfLink(dir *Inode, path []byte, link *Inode) (linkEnd, error
 func (s *scanner) linkDue(rule scope, dir, link *Inode, now int64) (int64, error) {
 	end, err := s.endOfLink(dir, rule.below(s.path), link)
 	switch {
-	case end.missingIn != nil:
+	case end.missingIn != nil && end.missing != attr.OtherSnapshotsDir:
 		return dueTime(rule.AgeRule, link), nil
 	case end.file == nil || rule.sparesOwner(end.file):
 		return 0, err

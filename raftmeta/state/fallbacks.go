@@ -248,7 +248,8 @@ func (fb *fallbacks) fallBack(t *Tx, x *metapb.Probed, index uint64) {
 		return
 	}
 	fb.remove(t, ino, old)
-	if old.Nlink++; old.Nlink == 1 {
+	keepsAccount := home(old.Account) != home(d.Account) && t.inSnapshot(old) // by a hard link
+	if old.Nlink++; old.Nlink == 1 && !keepsAccount {
 		old.Parent, old.Account = d.Inode, d.Account
 	} else {
 		t.voidAbove(old)

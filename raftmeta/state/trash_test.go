@@ -188,7 +188,7 @@ func TestPurgeOfLinks(t *testing.T) {
 	f.play("mkdir s; mkdir s/lib; touch s/lib/used; touch s/lib/old; touch s/lib/x.keep; mknod s/device")
 	for name, target := range map[string]string{
 		"used": "lib/used", "chain": "./dir/../used", "dir": "lib/", "absolute": "/usr/bin/python3", "outside": "../nothing",
-		"exempt": "dir/x.keep", "loop": "loop", "snapshot": ".snapshots/a", "old": "dir//old", "dangling": "dir/nothing",
+		"exempt": "dir/x.keep", "loop": "loop", "snapshot": ".snapshots/a", "snapshot2": ".rfs-snapshots/a", "old": "dir//old", "dangling": "dir/nothing",
 	} {
 		f.play("symlink s/" + name + " " + target)
 	}
@@ -206,7 +206,7 @@ func TestPurgeOfLinks(t *testing.T) {
 	f.wantOutcomes(expire(all), "stale inode, ok")
 	f.wantOutcomes(expire(u.wantScan(due(0), "old")), "ok")
 	expire(u.scan(&metapb.Scan{Attrs: true})[1:6])
-	u.wantScan(&metapb.Scan{Depth: new(uint32(1))}, ". absolute chain dangling device dir exempt lib loop outside snapshot used")
+	u.wantScan(&metapb.Scan{Depth: new(uint32(1))}, ". absolute chain dangling device dir exempt lib loop outside snapshot snapshot2 used")
 }
 
 // purgeAfterTenDays sets a rule, and returns the two steps that the leader takes for it.
