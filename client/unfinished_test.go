@@ -332,3 +332,17 @@ func TestAPunchOfTheEndIsReportedFirst(t *testing.T) {
 		metatest.OK(t, f.Punch(t.Context(), 5000, 4*unit))
 	})
 }
+
+func TestATruncationInTheLastPossibleStripe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const largest = 4 * unit << 32
+		d, want := newCluster(t), pattern(1, 5*unit)
+		f := createFile(t, newClient(t, d), "/largest")
+		writeAt(t, f, want, 0)
+		g := openFile(t, newClient(t, d), f.Inode())
+		for _, size := range []int64{largest, largest - 1, int64(len(want))} {
+			metatest.OK(t, f.Truncate(t.Context(), size))
+		}
+		compare(t, g, want, len(want))
+	})
+}

@@ -139,7 +139,7 @@ func (o trimmer) sweep(ctx context.Context, t attr.Trim, reach int64) error {
 	if in > 0 {
 		from++
 	}
-	if reach <= int64(from)*o.Layout.StripeSize() {
+	if start := int64(from) * o.Layout.StripeSize(); reach <= start || start < t.Size { // after the last stripe, from wraps
 		return nil
 	}
 	var mu sync.Mutex

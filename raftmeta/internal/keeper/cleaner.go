@@ -82,6 +82,9 @@ func (t *term) sweep(o state.OrphanTrim) error {
 	cut := attr.Trim{Size: o.Size, End: o.End}
 	slots := func(p *placement.Pool) []placement.Slot { return p.SlotsOf(o.Layout, from, cut.Reach()) }
 	err := t.eachDurably(o.Layout.Pool, slots, func(m *placement.Map, id rfs.TargetID) error {
+		if int64(from)*o.Layout.StripeSize() < o.Size { // after the last stripe, from wraps
+			return nil
+		}
 		hdr := wire.AppendTagRequest(nil, &wire.TagRequest{
 			Common: wire.Common{Target: id, Key: rfs.ShardKey{Inode: o.Object, Stripe: from}, Pool: o.Layout.Pool}, Tag: o.Tag,
 		})
