@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/internal/route"
@@ -54,7 +55,7 @@ func (bs *borders) deliver(t *Tx, op *grouppb.Delivery) *metapb.Response {
 	case *grouppb.Intent_Make:
 		return bs.makeOnce(t, made.clone().u64(in.GetId()), kind.Make)
 	case *grouppb.Intent_Rmdir:
-		return bs.rmdir(t, rfs.InodeID(kind.Rmdir))
+		return bs.rmdirOnce(t, made.clone().u64(in.GetId()), rfs.InodeID(kind.Rmdir))
 	case *grouppb.Intent_RemoveAll:
 		bs.removeAll(t, rfs.InodeID(kind.RemoveAll))
 		return &metapb.Response{}
@@ -134,6 +135,18 @@ func (t *Tx) top(ino rfs.InodeID) *Inode {
 		return n
 	}
 	return nil
+}
+
+// rmdirOnce stores under the key k that a top was not empty. Otherwise a late delivery could remove it.
+func (bs *borders) rmdirOnce(t *Tx, k key, ino rfs.InodeID) *metapb.Response {
+	if t.read(k) != nil {
+		return metapb.Refused(wire.StatusNotEmpty)
+	}
+	rep := bs.rmdir(t, ino)
+	if rep.GetStatus() == uint32(wire.StatusNotEmpty) && bs.cluster.has(placement.Version9) {
+		t.setMessage(k, rep)
+	}
+	return rep
 }
 
 // rmdir succeeds if the top is gone already. The answer has its attributes if it is in the trash (keptborders.go).

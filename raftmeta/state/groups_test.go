@@ -264,3 +264,16 @@ func TestNoBlockIsLentAgainAfterARecovery(t *testing.T) {
 		}
 	}
 }
+
+func TestALateCopyOfARefusedRmdirRemovesNothing(t *testing.T) {
+	_, further, top, _ := twoGroups(t)
+	in := &grouppb.Intent{Id: 1 << 60, Kind: &grouppb.Intent_Rmdir{Rmdir: top}}
+	rmdir, name := &grouppb.Command{Op: &grouppb.Command_Deliver{Deliver: &grouppb.Delivery{Intent: in}}}, []byte("f")
+	for _, cmd := range []*metapb.Command{
+		{Op: &metapb.Command_Mknod{Mknod: &metapb.Mknod{Parent: top, Name: name, Mode: attr.TypeFIFO}}},
+		{Op: &metapb.Command_Unlink{Unlink: &metapb.Unlink{Parent: top, Name: name}}},
+	} {
+		further.want(further.do(0, cmd), wire.StatusOK)
+		further.want(further.do(0, rmdir.Wrap()), wire.StatusNotEmpty)
+	}
+}
