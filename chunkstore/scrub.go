@@ -250,7 +250,7 @@ func (s *Store) SetScrubState(st *ScrubState) error {
 	return diskError("write "+s.path(scrubName), vfs.WriteFile(s.o.FS, s.o.Dir, scrubName, append(b, '\n')))
 }
 
-// askScrub requests an immediate full scrub for when the target is next served, because some data may be lost.
+// askScrub marks the store as incomplete, and requests a full scrub for when it is next served.
 func (s *Store) askScrub() error {
 	st, err := s.ScrubState()
 	if err != nil {

@@ -251,7 +251,7 @@ type Recovery struct {
 	// OldCopy is set if the directory is older than Options.Opens says, which means that it was replaced by an old
 	// copy.
 	OldCopy bool `json:"old_copy"`
-	// Cut is set if a segment or the checksums were found truncated, so that part of the contents is lost.
+	// Cut is set if a segment or the checksums were found missing or truncated, so that part of the contents is lost.
 	Cut bool `json:"cut"`
 	// Clock is the highest hybrid logical clock value among the stored tags. In format 2, dropped ones may count.
 	Clock uint64 `json:"-"`

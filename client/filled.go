@@ -271,8 +271,11 @@ func (er *endRepair) cutLostEnd(ctx context.Context, last int64) error {
 		if now, _ := er.doubtfulEnd(); now != last {
 			return 0, false, nil
 		}
-		end, err := er.storedEnd(ctx, last)
-		if err == nil && end == 0 {
+		var end int64
+		err := er.guarded(ctx, last-1, 1, func() (err error) { end, err = er.storedEnd(ctx, last); return err })
+		if errors.Is(err, errDoubtful) {
+			return 0, false, nil
+		} else if err == nil && end == 0 {
 			err = stripeio.ErrAbsent
 		}
 		return end, end < last, err

@@ -165,8 +165,8 @@ func (fs *FS) SyncDir(ctx context.Context, dir rfs.InodeID) error {
 	return fs.meta.Settle(ctx, dir)
 }
 
-// SyncNames is SyncDir for the changes of all clients, as fsync(2) of a directory needs it.
-func (fs *FS) SyncNames(ctx context.Context, dir rfs.InodeID) error {
+// SyncWholeDir is SyncDir for the changes of all clients, as fsync(2) of a directory needs it.
+func (fs *FS) SyncWholeDir(ctx context.Context, dir rfs.InodeID) error {
 	ctx, done := fs.work.Call(ctx)
 	defer done()
 	if err := fs.meta.Settle(ctx, dir); err != nil {

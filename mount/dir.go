@@ -21,7 +21,7 @@ func (fs *fileSystem) ReleaseDir(in *fuse.ReleaseIn) { fs.dirs.remove(in.Fh) }
 func (fs *fileSystem) FsyncDir(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	c := fs.begin("fsyncdir", cancel, &in.InHeader)
 	defer c.end()
-	return c.status(fs.c.SyncNames(c, node(in.NodeId)))
+	return c.status(fs.c.SyncWholeDir(c, node(in.NodeId)))
 }
 
 func (fs *fileSystem) ReadDir(cancel <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {

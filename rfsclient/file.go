@@ -179,7 +179,7 @@ func (f *File) Truncate(size int64) error {
 func (f *File) Sync() error {
 	return f.call("sync", func() error {
 		if f.data == nil {
-			return f.c.files.SyncNames(f.c.ctx, f.inode)
+			return f.c.files.SyncWholeDir(f.c.ctx, f.inode)
 		}
 		return f.data.Sync(f.c.ctx)
 	})

@@ -24,7 +24,7 @@ func (q *request) permitted() bool {
 
 // repairsStored returns an error if the repair would add a version that the target does not store. Repairs are exempt
 // from the checks of floors and tags, so only a member key may add a version that way. A repair of a stored version
-// is harmless: prepare accepts it only if the stored bytes are corrupt.
+// is harmless: if the stored bytes are corrupt, the target repairs them itself.
 func (q *request) repairsStored() error {
 	p, _, _, err := wire.DecodePrepare(q.Header())
 	if err != nil {

@@ -106,8 +106,8 @@ func (fs *FS) SyncDir(ctx context.Context, dir rfs.InodeID) error {
 	return fs.change(ctx, dir, nil, func(ctx context.Context, c *client.FS) error { return c.SyncDir(ctx, dir) })
 }
 
-func (fs *FS) SyncNames(ctx context.Context, dir rfs.InodeID) error {
-	return fs.change(ctx, dir, nil, func(ctx context.Context, c *client.FS) error { return c.SyncNames(ctx, dir) })
+func (fs *FS) SyncWholeDir(ctx context.Context, dir rfs.InodeID) error {
+	return fs.change(ctx, dir, nil, func(ctx context.Context, c *client.FS) error { return c.SyncWholeDir(ctx, dir) })
 }
 
 // SyncFiles is client.FS.SyncFiles. It does not report data that an earlier session has lost; the next SyncDir of the

@@ -88,7 +88,7 @@ func Decide(k int, forfeited bool, trimmed rfs.Tag, all []Copy) (missing []Copie
 			continue
 		}
 		kept := Copies(all).where(func(c Copy) bool { // the version, or a fold that ends with it
-			return !c.isLive() && c.Tag.HLC == cs[0].Tag.HLC && c.Tag.Session == cs[0].Tag.Session
+			return !c.isLive() && c.hasClockOf(cs[0])
 		})
 		if !forfeited && len(kept) == 0 {
 			return nil, Hopeless
@@ -106,7 +106,11 @@ func Decide(k int, forfeited bool, trimmed rfs.Tag, all []Copy) (missing []Copie
 
 // isAttemptLike reports whether both are folds up to the same overlay. Their tags are in no order.
 func (c Copy) isAttemptLike(b Copy) bool {
-	return c.Flags&b.Flags&wire.FlagFold != 0 && c.Tag.HLC == b.Tag.HLC && c.Tag.Session == b.Tag.Session
+	return c.Flags&b.Flags&wire.FlagFold != 0 && c.hasClockOf(b)
+}
+
+func (c Copy) hasClockOf(b Copy) bool {
+	return c.Tag.HLC == b.Tag.HLC && c.Tag.Session == b.Tag.Session
 }
 
 // byVersion groups the copies that are not trimmed, oldest first. A fold follows its last overlay.

@@ -75,7 +75,7 @@ func (v visitor) endOfLink(dir *Inode, path []byte, link *Inode) (linkEnd, error
 func (s *scanner) linkDue(rule scope, dir, link *Inode, now int64) (int64, error) {
 	end, err := s.endOfLink(dir, rule.below(s.path), link)
 	switch {
-	case end.missingIn != nil && end.missing != attr.OtherSnapshotsDir:
+	case end.missingIn != nil && end.missing != attr.OtherSnapshotsDir: // endOfLink must agree with release 0.4
 		return dueTime(rule.AgeRule, link), nil
 	case end.file == nil || rule.sparesOwner(end.file):
 		return 0, err

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
-
 	"google.golang.org/protobuf/proto"
 
 	"rfs"

@@ -26,6 +26,7 @@ const (
 // Leap skips all numbers and epochs that the cluster may have handed out after the log entry index. lost is how many
 // of the skipped inode numbers it queues for the cleaner, which deletes any bytes written under them. clock is the
 // current time. It also keeps the old state from freeing, or vouching for, what may have changed since.
+// lost is 0 for a restore, which also ends the sessions.
 func (s *Machine) Leap(t *Tx, index, lost, clock uint64) {
 	now := hlc.Time(clock)
 	if t.index = index; lost == 0 && s.cluster.has(placement.Version9) {

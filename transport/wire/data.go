@@ -53,7 +53,7 @@ import (
 //	FREE      80 from 8 | to 8
 //	          offsets in the object
 //	GATHER    80 tag 16 | nseg 4 | reserved 4 | 104 segment 12 x nseg
-//	SYNC, DELETE, TARGET-STAT, SCRUB   the common part alone (SYNC with flag 2: as COMMIT)
+//	SYNC, DELETE, TARGET-STAT, SCRUB   the common part alone (SYNC with flag 2: as COMMIT; flag 128: no writer waits)
 //	SCRUB     with these flags, since version 8:
 //	          2: 80 last inode 8 (0: all) | last stripe 4 | wait ms 4 | 96      scrub the slot after inode, stripe
 //	          4: the common part alone                  is the slot still ahead in a pass that was asked for?

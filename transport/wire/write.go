@@ -9,7 +9,7 @@ import (
 // Flags of PREPARE. Without FlagPartial the version is Full.
 const (
 	FlagPartial  = 1 << iota // the version is an overlay: segments list its bytes
-	FlagRepair               // a leader or a reader repairs the stripe: floors and held tags do not apply
+	FlagRepair               // a target or an old client repairs the stripe: floors and held tags do not apply
 	FlagComplete             // the version is known to be complete, and is stored as such
 	FlagFold                 // the payload merges the base and its overlays up to the tag
 	FlagLocal                // with FlagFold: there is no payload, the target merges its own versions

@@ -142,10 +142,13 @@ func (f *File) Unwritten(add func(off int64, p []byte)) {
 	}
 }
 
-// Discard drops dirty and refused bytes, and the read-ahead.
+// Discard drops dirty and refused bytes, and the read-ahead. Writes in flight take no new tag, and count as lost.
 func (f *File) Discard() {
 	f.Invalidate()
 	for _, b := range f.dirty {
+		if b.queued && b.mustKeep && f.err == nil {
+			f.Lost.Unsynced = errAbandoned
+		}
 		f.dropDirty(b)
 	}
 	for _, b := range f.inFlight {

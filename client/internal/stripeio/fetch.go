@@ -59,7 +59,7 @@ type piece struct {
 	cellRead int   // the index of the shard's latest READ in Fetch.cells
 	why      error // the reason for pieceLost or pieceBusy; it stays after a rebuild
 	empty    bool  // the shard has no version; after a rebuild: none with bytes in this range
-	corrupt  bool  // the target's bytes do not match their checksums: repair them
+	corrupt  bool  // the target's bytes do not match their checksums
 }
 
 type pieceState uint8

@@ -21,7 +21,6 @@ import (
 //	  goAround    leaves out targets that have become slow (around.go)
 //	  watch       decides whether a late READ is given up (patience.go)
 //	  rebuild     shards that are missing, slow or corrupt, from the others (rebuild.go)
-//	  repair      rewrites corrupt shards in the background (repair.go)
 
 // ErrAbsent says that a read found bytes missing from the targets although they were written.
 var ErrAbsent = fmt.Errorf("the targets lost these bytes before they were durable: write the file again, or remove it: %w", rfs.ErrCorrupt)

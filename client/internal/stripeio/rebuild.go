@@ -62,10 +62,9 @@ func (r *Fetch) rebuild(ctx context.Context, pc *piece) error {
 
 // base is a Full version of the stripe.
 type base struct {
-	tag    rfs.Tag
-	w      rfs.ShardSet
-	length uint32  // length of the parity shards; no shard is longer
-	top    rfs.Tag // tag of the newest complete version, which may be an overlay
+	tag rfs.Tag
+	w   rfs.ShardSet
+	top rfs.Tag // tag of the newest complete version, which may be an overlay
 }
 
 func (r *Fetch) rebuildOnce(ctx context.Context, pc *piece) error {
@@ -199,7 +198,7 @@ func (r *Fetch) overlaysAt(ctx context.Context, pc *piece, parity uint8) (b base
 		return b, o, errUnresolved
 	}
 	o.segs, o.payload = segs, o.buf.Bytes()[:rep.Pushed]
-	b = base{reply.Base, reply.BaseW, reply.Length, reply.Tag}
+	b = base{reply.Base, reply.BaseW, reply.Tag}
 	return b, o, r.checkSegments(pc, &o, crcs, rep.Pushed)
 }
 

@@ -36,7 +36,7 @@ func (o *Object) Write(ctx context.Context, b *stripebuf.Buffer, p Plan) error {
 	w := o.newVersion(b.Stripe, p.Kind)
 	defer w.free()
 	w.source = p.Source
-	if p.Together && w.writeTogether(ctx, b) == nil {
+	if p.Together && w.checkWanted() == nil && w.writeTogether(ctx, b) == nil {
 		return nil
 	}
 	commit := func() error { return w.commitCopy(ctx, o.ts.Tag(), p.Files) }

@@ -41,7 +41,7 @@ type madeFile struct {
 	number   uint64 // the number of the Create in the backlog
 	returned uint64 // the number of the first return of a delegation after it, or 0
 	sealed   bool   // no more changes may merge into the Create
-	open     bool   // the Create's open for writing still lasts, and no Setattr has set the size
+	open     bool   // the Create's open for writing still lasts, and the file may still be closed with its name
 	withheld bool   // the Create must not be sent yet
 	replaced bool   // a rename has taken its name, so that a Close may end it
 	// reopened means that the file's next bytes must not survive a crash unless the changes after the Create do.
@@ -69,10 +69,9 @@ func (q *Backlog) noteMade(d *deferred) {
 		if q.newest = d.on[2]; op.GetOver() != 0 {
 			q.overwrites[d.on[2]], q.made[d.on[2]].reopened = q.added, op.GetOpen() == 0
 		}
-	case m != nil && (d.cmd.GetUnlink() != nil && !attr.IsGroup(d.on[1]) || set != nil && set.Size != nil):
-		// Unlinks in a link group are excluded, because such a file may still have another name.
-		m.open, m.withheld = false, false
-	case m != nil && m.replaced && d.cmd.GetClose() != nil: // see keepFromPacks
+	case m != nil && (d.cmd.GetUnlink() != nil && !attr.IsGroup(d.on[1]) || set != nil && set.Size != nil),
+		m != nil && m.replaced && d.cmd.GetClose() != nil:
+		// Unlinks in a link group are excluded, because such a file may still have another name (keepFromPacks).
 		m.open, m.withheld = false, false
 	case m != nil && set != nil:
 		m.later = append(m.later, set)

@@ -232,7 +232,7 @@ func (g *Group) caughtUp(ctx context.Context, id uint64) bool {
 	return false
 }
 
-// RemoveMember removes a replica from the cluster.
+// RemoveMember removes a replica from the cluster. A leader that is one of two voters hands over instead of leaving.
 func (g *Group) RemoveMember(ctx context.Context, id uint64) *metapb.Response {
 	switch m := g.machine.Applied(); {
 	case m.member(id) == nil:
