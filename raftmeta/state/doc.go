@@ -180,7 +180,7 @@
 //	          salvaged) | epoch up to which no forfeit concerns it 4 | last forfeit before its last change 4 | end of
 //	          its older bytes 8 | with a cause: from 8, to 8, Raft index of the alarm 8 | an inode of version 1 to 3
 //	fallback  version 1 | old inode 8 | directory 8 | cookie 8 | Raft index 8 | depth 8 | size 8 | old size 8 |
-//	          session 4 | epoch of the map 4 | layout 16 | stripes 4 | flags 1 (1: doubted)
+//	          session 4 | epoch of the map 4 | layout 16 | stripes 4 | flags 1 (1: doubted, 2: owed)
 //	trim      size 8 | tag 16 | flags 8 (1: swept) | end of the bytes that are cut off 8, with flag 2
 //	entry     version 1 | type 1 (st_mode >> 12; 128: and others of the same hash follow) | inode 8 | name; of type 0:
 //	          a placeholder before others of the same hash

@@ -48,6 +48,7 @@ type fallback struct {
 	epoch    rfs.Epoch // of the map at the rename
 	spread   replaced.Spread
 	doubted  bool
+	owed     bool // see replaced.Owed; the first report ends that
 }
 
 func (f *fallback) encode() []byte {
@@ -61,7 +62,7 @@ func (f *fallback) encode() []byte {
 	e.U32(uint32(f.epoch))
 	e.Layout(f.spread.Layout)
 	e.U32(f.spread.Stripes)
-	e.U8(codec.Bit(f.doubted))
+	e.U8(codec.Bit(f.doubted) | codec.Bit(f.owed)<<1)
 	return e
 }
 
@@ -70,8 +71,10 @@ func decodeFallback(b []byte) (*fallback, error) {
 	f := &fallback{
 		old: rfs.InodeID(d.U64()), dir: rfs.InodeID(d.U64()), cookie: d.U64(), index: d.U64(), depth: d.U64(),
 		size: d.I64(), oldSize: d.I64(), session: rfs.SessionID(d.U32()), epoch: rfs.Epoch(d.U32()),
-		spread: replaced.Spread{Layout: d.Layout(), Stripes: d.U32()}, doubted: d.U8() != 0,
+		spread: replaced.Spread{Layout: d.Layout(), Stripes: d.U32()},
 	}
+	flags := d.U8()
+	f.doubted, f.owed = flags&1 != 0, flags&2 != 0
 	return f, d.End("fallback")
 }
 
@@ -97,7 +100,7 @@ func (fb *fallbacks) put(t *Tx, ino rfs.InodeID, f *fallback, doubted bool) {
 }
 
 // keep is called when n has taken the name of old. The caller stores old.
-func (fb *fallbacks) keep(t *Tx, n, old *Inode) {
+func (fb *fallbacks) keep(t *Tx, n, old *Inode, owed bool) {
 	ns := fb.names
 	if !n.IsRegular() || !old.IsRegular() || !ns.cluster.has(placement.Version9) {
 		return
@@ -115,7 +118,7 @@ func (fb *fallbacks) keep(t *Tx, n, old *Inode) {
 	}
 	f := &fallback{
 		old: old.Inode, dir: n.ext.dir, cookie: n.ext.cookie, size: n.Size, oldSize: old.Size,
-		session: t.session, epoch: ns.cluster.cmap.Epoch, spread: n.spread(),
+		session: t.session, epoch: ns.cluster.cmap.Epoch, spread: n.spread(), owed: owed && unreported,
 	}
 	if below := fb.of[old.Inode]; below != nil {
 		f.depth = below.depth + 1
@@ -127,13 +130,22 @@ func (fb *fallbacks) keep(t *Tx, n, old *Inode) {
 
 // noteCommit completes the fallback of a file whose rename has overtaken its first report.
 func (fb *fallbacks) noteCommit(t *Tx, n *Inode) {
-	if f := fb.of[n.Inode]; f != nil && f.size == 0 && n.Size > 0 {
-		f.size, f.spread = n.Size, n.spread()
+	if f := fb.of[n.Inode]; f != nil && f.size == 0 && (n.Size > 0 || f.owed) {
+		f.size, f.spread, f.owed = n.Size, n.spread(), false
 		fb.put(t, n.Inode, f, f.doubted || fb.names.unsynced.hasLoss(n))
 	}
 }
 
-// awaitsSize reports whether that report, or the recovery of a dead writer's size, is still to come.
+// noteRecovery is noteCommit for the size of a dead writer's file.
+func (fb *fallbacks) noteRecovery(t *Tx, n *Inode) {
+	if f := fb.of[n.Inode]; f != nil && f.owed && n.Size == 0 {
+		fb.put(t, n.Inode, f, true)
+		return
+	}
+	fb.noteCommit(t, n)
+}
+
+// awaitsSize reports whether the first report, or the recovery of a dead writer's size, is still to come.
 func (fb *fallbacks) awaitsSize(ino rfs.InodeID) bool {
 	return fb.of[ino].size == 0 && fb.names.grants.mayBeWritten(ino)
 }
@@ -194,7 +206,11 @@ func (fb *fallbacks) flushed(t *Tx, op *metapb.Flushed) *metapb.Response {
 		}
 	}
 	for _, x := range op.GetProbed() {
-		switch ino := rfs.InodeID(x.GetInode()); {
+		ino := rfs.InodeID(x.GetInode())
+		if is(ino, true) && fb.of[ino].owed && !fb.awaitsSize(ino) {
+			x = &metapb.Probed{Inode: x.GetInode(), Damaged: true, Gone: true}
+		}
+		switch {
 		case !is(ino, true):
 		case !x.GetDamaged():
 			fb.put(t, ino, fb.of[ino], false) // bytes that were sent again need a flush, too

@@ -137,7 +137,7 @@ func (ns *names) recovered(t *Tx, op *metapb.Recovered) *metapb.Response {
 		n.Recover(op.GetSize(), t.now)
 		t.noteContent(n)
 		ns.unsynced.noteChange(n, 0)
-		ns.fallbacks.noteCommit(t, n)
+		ns.fallbacks.noteRecovery(t, n)
 	} else {
 		n.Size = op.GetSize()
 	}

@@ -11,6 +11,7 @@ import (
 	"rfs/internal/base/invariants"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/replaced"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -580,6 +581,9 @@ func (t *Tx) within(dir *Inode, ino rfs.InodeID) bool {
 
 func (ns *names) rename(t *Tx, id rfs.SessionID, op *metapb.Rename) *metapb.Response {
 	flags := attr.RenameFlags(op.GetFlags()) &^ attr.RenameHold
+	if ns.cluster.has(placement.Version9) {
+		flags &^= replaced.Owed
+	}
 	if flags&^(attr.RenameNoReplace|attr.RenameExchange) != 0 || flags == attr.RenameNoReplace|attr.RenameExchange {
 		return metapb.Refused(wire.StatusInvalid)
 	}
@@ -752,7 +756,7 @@ func (ns *names) move(t *Tx, id rfs.SessionID, d, nd, n, old *Inode, from, to en
 				rep.Committed = []*metapb.Attr{{Inode: uint64(old.Inode)}}
 			}
 		}
-		ns.fallbacks.keep(t, n, old)
+		ns.fallbacks.keep(t, n, old, flags&replaced.Owed != 0)
 		ns.dropLink(t, old)
 	}
 	gone := int64(-1)

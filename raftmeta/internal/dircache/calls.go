@@ -5,7 +5,9 @@ import (
 	"errors"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/replaced"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -232,6 +234,9 @@ func (c *Cache) Rename(ctx context.Context, op *metapb.Rename) (*metapb.Response
 		if err != nil {
 			return nil, err
 		}
+	}
+	if c.service.Has(placement.Version9) && c.backlog.isWithheld(c.reader.inodeOf(dir, string(op.GetName()))) {
+		op.Flags |= uint32(replaced.Owed)
 	}
 	if !c.backlog.admit(ctx) {
 		return c.moveThere(ctx, cmd)

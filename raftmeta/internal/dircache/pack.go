@@ -35,6 +35,12 @@ func (q *Backlog) isWithholding() bool {
 	return false
 }
 
+func (q *Backlog) isWithheld(ino rfs.InodeID) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.made[ino] != nil && q.made[ino].withheld
+}
+
 // A madeFile is a file that the session has made or overwritten, and whose Create has not been sent yet.
 type madeFile struct {
 	create   *metapb.Create

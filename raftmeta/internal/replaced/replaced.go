@@ -8,6 +8,10 @@ import (
 	"rfs/raftmeta/attr"
 )
 
+// Owed is a flag of a Rename since cluster version 9. The program has closed the file, but its bytes are still in the
+// client. If the client dies and the file is empty, it is lost, and was not meant to be empty.
+const Owed attr.RenameFlags = 1 << 30
+
 // State is the state's side. Any goroutine may call it.
 type State interface {
 	Unflushed() Unflushed

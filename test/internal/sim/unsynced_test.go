@@ -281,6 +281,24 @@ func (a actor) replace(name string, p []byte) {
 	a.s.must(a.Rename(a.s.ctx, a.s.dir, "tmp", a.s.dir, name, 0))
 }
 
+// The client gives the names of the new files out after 30 s, and dies with their bytes.
+func TestARenameLeavesTheOldFileIfTheNewBytesNeverArrive(t *testing.T) {
+	tell(t, func(s *story) {
+		a := s.actor("a")
+		old := a.putAll()
+		a.replace("f0", letters(100))
+		time.Sleep(untilFlushed)
+		a.put("warm", letters(1))
+		a.put("warmer", letters(1))
+		a.cutFromTargets(time.Hour)
+		a.replace("f4", letters(50))
+		time.Sleep(time.Minute)
+		a.m.host.Kill(true)
+		time.Sleep(time.Minute)
+		s.actor("b").expect("f4", old["f4"])
+	})
+}
+
 func TestARenameLeavesOldOrNewAfterAPowerCut(t *testing.T) {
 	for _, then := range variants("lost", "lost twice", "synced", "synced and lost", "flushed", "sent again") {
 		t.Run(then, func(t *testing.T) {
