@@ -118,6 +118,9 @@ func (s *Server) extents(ctx context.Context, q *request) {
 	}
 	if r.Flags&wire.FlagSettle != 0 {
 		err := q.t.janitor.Settle(ctx, slices.Collect(r.Inodes.From(0)))
+		if err == nil { // or a power cut could bring a dropped write back, beyond the recovered size
+			err = q.t.store.Sync(ctx)
+		}
 		q.answerLed(wire.AppendInodeReply(q.head[:0], new(wire.InodeReply)), err)
 		return
 	}
