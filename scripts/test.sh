@@ -8,7 +8,7 @@
 #   slow     those that start clusters or real programs; slow:2/5 is the second fifth of them
 #   s3       the gateway's module
 #   counts   the tests that count allocations and system calls: last, alone, and always in a plain build
-#   long     the tests that `race slow` leaves out
+#   long     the tests that `slow` leaves out with the race detector or the invariants
 #   seeded   the packages with random tests, at their full size with the seed $SEED; seeded:2/5 is a fifth of them
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit 1
@@ -140,7 +140,10 @@ chmod 755 "$work" # some tests run programs as other users
 go build -o "$work/testsum" ./scripts/testsum || exit 1
 case $build in
 plain) ;;
-invariants) export CGO_ENABLED=0 GOFLAGS="$plain_flags -tags=invariants" ;;
+invariants)
+	export CGO_ENABLED=0 GOFLAGS="$plain_flags -tags=invariants"
+	skip_slow=$long sets=(quick serial slow long s3 counts)
+	;;
 race)
 	unset CGO_ENABLED # the detector needs cgo, and the programs that tests build stay static
 	# By default the detector maps new shadow memory for each large allocation, which costs more than clearing it.

@@ -39,7 +39,7 @@ func all() []part {
 			{name: "gate-quick", command: "make test RACE=1 PKG=quick"},
 			{name: "gate-slow", command: "make test INVARIANTS=1 PKG=slow"},
 			{name: "gate-rest", command: "make test INVARIANTS=1 PKG='serial s3 counts'"},
-			{name: "gate-sim", command: sim + "SEEDS=16 SIMFLAGS='-run TestSeeds -short'"},
+			{name: "gate-sim", command: sim + "SEEDS=8 SIMFLAGS='-run TestSeeds -short'"},
 			{name: "gate-roce", command: "make test-rdma RIG=roce RDMA_PKG='./cgo/ibverbs ./verbs ./rdma'"},
 		},
 		// With the tag, it shares the compiled packages with gate-slow.

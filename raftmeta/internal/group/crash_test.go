@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"rfs/internal/base/invariants"
 	"rfs/internal/vfs"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -358,7 +359,10 @@ func TestCrashEverywhere(t *testing.T) {
 	l.step(false, l.g.db.Flush)
 	l.disk.OnOp(nil)
 	l.close()
-	for _, p := range l.points {
+	for i, p := range l.points {
+		if invariants.Enabled && i%5 != 0 { // the race detector makes them slow; `make test` tries all
+			continue
+		}
 		if err := l.verify(p); err != nil {
 			t.Fatalf("power cut before %s: %v", p.before, err)
 		}
