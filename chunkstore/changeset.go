@@ -299,7 +299,7 @@ func (s *Store) loadChanges(c *change, synced uint64) (err error) {
 	}
 	cs.runs[len(cs.runs)-2].Seq = synced
 	c.set(runsKey, encodePositions(cs.runs))
-	if scrub, _ := s.ScrubState(); s.recovery.OldCopy || scrub.Rebuilt { // noteCut sets that, also in a Check
+	if scrub, _ := s.ScrubState(); s.recovery.OldCopy || s.recovery.Cut || scrub.Rebuilt { // a Check may have seen the cut
 		c.add(opDeleteRange, []byte{keyChanged}, []byte{keyChanged + 1})
 		return nil
 	}
