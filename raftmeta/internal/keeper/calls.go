@@ -26,7 +26,7 @@ const (
 func (t *term) call(m *placement.Map, id rfs.TargetID, op wire.Op, hdr []byte) ([]byte, error) {
 	limit := callTime
 	switch op {
-	case wire.OpSync, wire.OpRelay, wire.OpPurge, wire.OpResolve:
+	case wire.OpSync, wire.OpRelay, wire.OpPurge, wire.OpResolve, wire.OpExtents:
 		limit *= 4 // a flush may have much to write, and a stripe to rebuild
 	case wire.OpRepack, wire.OpFree:
 		limit = repackTime
