@@ -114,13 +114,7 @@ func (er *endRepair) checkEnd(ctx context.Context, use endUse) error {
 		}
 		change = er.beginRead().change
 		if last, _ = er.doubtfulEnd(); last > 0 {
-			err = er.guarded(ctx, last-1, 1, func() (err error) {
-				end, err = er.storedEnd(ctx, last)
-				return err
-			})
-			if errors.Is(err, errDoubtful) { // the end may have been synced, so it stays, and reads of it fail
-				return nil
-			} else if err == nil && end < last {
+			if end, err = er.intactEnd(ctx, last); err == nil && end < last {
 				err = stripeio.ErrAbsent
 			}
 		}
@@ -202,6 +196,23 @@ func (er *endRepair) doubtfulSharedEnd() (last int64, mark rfs.Epoch) {
 	return f.Last, m.Epoch + 1
 }
 
+// intactEnd is storedEnd, but includes the bytes that may have been synced.
+func (er *endRepair) intactEnd(ctx context.Context, last int64) (end int64, err error) {
+	err = er.guarded(ctx, last-1, 1, func() (err error) { end, err = er.storedEnd(ctx, last); return err })
+	if errors.Is(err, errDoubtful) { // the end stays, and reads of it fail
+		return last, nil
+	}
+	isShort := err == nil && 0 < end && end < last || errors.Is(err, errEndLost)
+	if !isShort || !er.fs.tracksLosses() || attr.IsSnapshot(er.id) {
+		return end, err
+	}
+	loss, failed := er.fs.meta.Loss(ctx, er.id, nil)
+	if failed != nil || loss.GetFloor() >= last {
+		return last, failed
+	}
+	return max(end, loss.GetFloor()), err
+}
+
 // storedEnd returns the end of the bytes that the targets have in the stripe that ends with last, or 0 if they have
 // none.
 func (er *endRepair) storedEnd(ctx context.Context, last int64) (int64, error) {
@@ -271,11 +282,8 @@ func (er *endRepair) cutLostEnd(ctx context.Context, last int64) error {
 		if now, _ := er.doubtfulEnd(); now != last {
 			return 0, false, nil
 		}
-		var end int64
-		err := er.guarded(ctx, last-1, 1, func() (err error) { end, err = er.storedEnd(ctx, last); return err })
-		if errors.Is(err, errDoubtful) {
-			return 0, false, nil
-		} else if err == nil && end == 0 {
+		end, err := er.intactEnd(ctx, last)
+		if err == nil && end == 0 {
 			err = stripeio.ErrAbsent
 		}
 		return end, end < last, err

@@ -108,7 +108,14 @@ func (fs *FS) reportReplacing(ctx context.Context) error {
 		return nil
 	}
 	ino := fs.lookupOpen(is.Inode)
-	if ino == nil || ino.stripes().Owed.Load() || !ino.hasUnsynced() { // the name of a file with owed bytes waits anyway
+	switch {
+	case ino == nil:
+		return nil
+	case ino.deferred.isNamedEarly():
+		if err := ino.flushAll(ctx); err != nil {
+			return err
+		}
+	case ino.stripes().Owed.Load() || !ino.hasUnsynced(): // the name of a file with owed bytes waits anyway
 		return nil
 	}
 	return ino.attrs.commit(ctx) // it also waits for a report that is under way, which the rename could overtake

@@ -69,6 +69,13 @@ func (dc *deferredClose) begin() {
 // overdue reports whether the file's name has waited too long for the owed bytes. mu is held.
 func (dc *deferredClose) overdue() bool { return time.Since(dc.since) > nameTime }
 
+// isNamedEarly reports whether the service may have the file's name, although the bytes are still owed.
+func (dc *deferredClose) isNamedEarly() bool {
+	dc.mu.Lock()
+	defer dc.mu.Unlock()
+	return dc.stripes().Owed.Load() && dc.overdue()
+}
+
 // mayOwe reports whether a file has one handle in the cluster, and the targets can be expected to take its bytes. mu
 // is held.
 func (dc *deferredClose) mayOwe() bool {

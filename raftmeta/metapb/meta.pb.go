@@ -2992,6 +2992,7 @@ type Loss struct {
 	Reported      uint64                 `protobuf:"varint,2,opt,name=reported,proto3" json:"reported,omitempty"`                 // Raft index at which an fsync last reported one
 	Outdated      uint64                 `protobuf:"varint,3,opt,name=outdated,proto3" json:"outdated,omitempty"`                 // a truncation or another session may have replaced the writes with tags up to this clock
 	MapEpoch      uint32                 `protobuf:"varint,4,opt,name=map_epoch,json=mapEpoch,proto3" json:"map_epoch,omitempty"` // the answer covers the losses in the maps up to this one
+	Floor         int64                  `protobuf:"varint,5,opt,name=floor,proto3" json:"floor,omitempty"`                       // the file was durable at this size, so no lost write makes it shorter
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3050,6 +3051,13 @@ func (x *Loss) GetOutdated() uint64 {
 func (x *Loss) GetMapEpoch() uint32 {
 	if x != nil {
 		return x.MapEpoch
+	}
+	return 0
+}
+
+func (x *Loss) GetFloor() int64 {
+	if x != nil {
+		return x.Floor
 	}
 	return 0
 }
@@ -12259,14 +12267,15 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bNoteLoss\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x16\n" +
 	"\x06resend\x18\x02 \x01(\x04R\x06resend\x12\x10\n" +
-	"\x03own\x18\x03 \x01(\bR\x03own\"{\n" +
+	"\x03own\x18\x03 \x01(\bR\x03own\"\x91\x01\n" +
 	"\x04Loss\x12\x1e\n" +
 	"\n" +
 	"unreported\x18\x01 \x01(\bR\n" +
 	"unreported\x12\x1a\n" +
 	"\breported\x18\x02 \x01(\x04R\breported\x12\x1a\n" +
 	"\boutdated\x18\x03 \x01(\x04R\boutdated\x12\x1b\n" +
-	"\tmap_epoch\x18\x04 \x01(\rR\bmapEpoch\"w\n" +
+	"\tmap_epoch\x18\x04 \x01(\rR\bmapEpoch\x12\x14\n" +
+	"\x05floor\x18\x05 \x01(\x03R\x05floor\"w\n" +
 	"\aFlushed\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x10\n" +
 	"\x03all\x18\x02 \x01(\bR\x03all\x12\x18\n" +

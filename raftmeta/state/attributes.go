@@ -75,7 +75,7 @@ func (ns *names) resize(t *Tx, id rfs.SessionID, n *Inode, op *metapb.Setattr, t
 	n.Attr.Resize(op, t.now)
 	t.damage.truncated(t, n)
 	ns.packs.count(t, n)
-	if size == 0 {
+	if n.ext.writes.cut(size); size == 0 {
 		n.ext.writes.forgetLoss()
 	}
 	if tag.IsZero() {
@@ -154,6 +154,7 @@ func (ns *names) commitSize(t *Tx, op *metapb.Commit) *metapb.Response {
 // commitTo gives an inode the size and the times that its writer reports.
 func (ns *names) commitTo(t *Tx, n *Inode, op *metapb.Commit) {
 	ns.cluster.seeClock(op.GetClock())
+	ns.unsynced.raiseFloor(n, op)
 	if op.GetMtime() != 0 || op.Written == nil && ns.cluster.has(placement.Version7) {
 		// A close that gave up sends no report of its writes, so the bytes may have changed.
 		t.noteContent(n)

@@ -99,6 +99,7 @@ func (c *clones) share(t *Tx, n, src *Inode, all []attr.Extent, of attr.Range, a
 	n.Commit(&metapb.Commit{Size: end, Written: new(min(end-at, src.Size-src.Holes))})
 	if n.Filled = filled; at <= filled.End {
 		n.Filled.Last = 0
+		n.ext.writes.cut(at)
 		if whole < end || whole > filled.End {
 			n.Filled.End = whole
 		}

@@ -175,7 +175,7 @@
 //	inode     with reports of writers, since cluster version 9: version 3 | flags 1 (128: it has an unreported loss) |
 //	          Raft index of its last unsynced writes 8, with flag 1 | of its last reported loss 8, with flag 2 |
 //	          session of its last change 8, with flag 4 | clock then 8, with flag 8 | clock at the last change by
-//	          another 8, with flag 16 | an inode of version 1 or 2
+//	          another 8, with flag 16 | a size at which it was durable 8, with flag 32 | an inode of version 1 or 2
 //	inode     that is damaged, or has changed since a forfeit, since cluster version 9: version 4 | cause 1 (128:
 //	          salvaged) | epoch up to which no forfeit concerns it 4 | last forfeit before its last change 4 | end of
 //	          its older bytes 8 | with a cause: from 8, to 8, Raft index of the alarm 8 | an inode of version 1 to 3

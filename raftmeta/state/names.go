@@ -218,6 +218,7 @@ func (ns *names) overwrite(t *Tx, id rfs.SessionID, op *metapb.Create) *metapb.R
 	empty := &metapb.Setattr{Size: new(int64(0))}
 	n.Resize(empty, t.now)
 	t.damage.truncated(t, n)
+	n.ext.writes.cut(0)
 	n.ext.writes.forgetLoss()
 	n.Set(empty, t.now)
 	ns.packs.count(t, n)

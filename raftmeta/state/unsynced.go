@@ -53,13 +53,17 @@ type writes struct {
 	// counters.Clock, which is above the tags of all reported writes.
 	writer      rfs.SessionID // who made the last change; 0 for a truncation or a dead writer
 	last, other uint64        // the clocks at that change, and at the last one that writer did not make
+
+	// floor is a size at which the file was durable. A file that has lost an append ends where the targets' bytes end,
+	// but not below floor: targets drop a stripe's last zeros in a fold or a rebuild, even if they were synced.
+	floor uint64
 }
 
 // writesVersion is the first byte of a stored inode that has writes.
 const writesVersion = 3
 
 func (w *writes) encode(e *codec.Encoder) {
-	numbers, flags := [...]uint64{w.unsynced, w.reported, uint64(w.writer), w.last, w.other}, codec.Bit(w.lost)<<7
+	numbers, flags := [...]uint64{w.unsynced, w.reported, uint64(w.writer), w.last, w.other, w.floor}, codec.Bit(w.lost)<<7
 	for i, v := range numbers {
 		flags |= codec.Bit(v != 0) << i
 	}
@@ -76,18 +80,21 @@ func (w *writes) encode(e *codec.Encoder) {
 // decode reads what follows writesVersion.
 func (w *writes) decode(d *codec.Decoder) {
 	flags := d.U8()
-	d.Check(flags != 0 && flags&0x60 == 0)
-	var v [5]uint64
+	d.Check(flags != 0 && flags&0x40 == 0)
+	var v [6]uint64
 	for i := range v {
 		if flags>>i&1 != 0 {
 			v[i] = d.U64()
 		}
 	}
-	*w = writes{v[0], flags>>7 != 0, v[1], rfs.SessionID(v[2]), v[3], v[4]}
+	*w = writes{v[0], flags>>7 != 0, v[1], rfs.SessionID(v[2]), v[3], v[4], v[5]}
 }
 
 // forgetLoss is called when a loss has been reported, or the file has been emptied.
 func (w *writes) forgetLoss() { w.unsynced, w.lost, w.reported = 0, false, 0 }
+
+// cut is called when the bytes from off on have been truncated or replaced.
+func (w *writes) cut(off int64) { w.floor = min(w.floor, uint64(off)) }
 
 // outdatedFor returns the clock of the last change that a session did not make.
 func (w *writes) outdatedFor(id rfs.SessionID) uint64 {
@@ -190,11 +197,24 @@ func (u *unsynced) awaitsFlush(n *Inode) bool { return n.ext.writes.unsynced > u
 
 // noteCommit records a writer's report, which has been applied to n. The caller stores n.
 func (u *unsynced) noteCommit(t *Tx, n *Inode, op *metapb.Commit) {
+	if n.ext.writes.cut(n.Size); op.GetMtime() != 0 && n.Filled.Last < n.Filled.End && u.cluster.has(placement.Version9) {
+		u.newest = t.index // raiseFloor needs a flush
+	}
 	if n.Place.Pack == 0 && (op.GetMtime() != 0 || op.GetClock() != 0 || op.Written == nil) {
 		u.noteChange(n, t.session)
 	}
 	if since := rfs.Epoch(op.GetUnsynced()); since != 0 {
 		u.mark(t, n, u.anyLoss(n, func(l slotLoss) bool { return l.epoch > since }))
+	}
+}
+
+// raiseFloor is called before a writer's report is applied to n. That writer has checked the file's end. Only the
+// leader's flush counts as proof, because the report of an fsync does not wait for its SYNCs.
+func (u *unsynced) raiseFloor(n *Inode, op *metapb.Commit) {
+	f := &n.Filled
+	mayEndWithZeros := op.GetMtime() != 0 && min(f.Last, op.GetRun().GetLast()) < f.End
+	if mayEndWithZeros && u.flushed > 0 && n.ext.content <= u.flushed && f.Unsure == 0 && !u.awaitsFlush(n) && !u.hasLoss(n) {
+		n.ext.writes.floor = uint64(f.End)
 	}
 }
 
@@ -263,6 +283,6 @@ func (u *unsynced) answer(id rfs.SessionID, n *Inode) *metapb.Response {
 	w := &n.ext.writes
 	return &metapb.Response{Loss: &metapb.Loss{
 		Unreported: u.hasLoss(n), Reported: w.reported, Outdated: w.outdatedFor(id),
-		MapEpoch: uint32(u.cluster.cmap.Epoch),
+		MapEpoch: uint32(u.cluster.cmap.Epoch), Floor: int64(w.floor),
 	}}
 }

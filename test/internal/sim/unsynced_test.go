@@ -266,6 +266,24 @@ func TestAReaderNeverTruncatesAFile(t *testing.T) {
 	})
 }
 
+// The targets fold the punch into the stripe, and then no longer store the zeros.
+func TestALostAppendCutsNoSyncedZeros(t *testing.T) {
+	tell(t, func(s *story) {
+		a := s.actor("a")
+		a.put("f", letters(3*cell))
+		f := a.open("f", client.OpenWrite)
+		s.must(errors.Join(f.Punch(s.ctx, 100, 3*cell-100), f.Sync(s.ctx), f.Close(s.ctx)))
+		time.Sleep(2 * time.Minute)
+		a.put("f", letters(100))
+		s.must(a.SyncDir(s.ctx, s.dir))
+		s.powerCut(a)
+		b, want := s.actor("b"), append(letters(100), make([]byte, 3*cell-100)...)
+		b.expect("f", want)
+		b.put("f", []byte("more"))
+		s.actor("c").expect("f", append(want, "more"...))
+	})
+}
+
 func TestAPunchMakesNoZerosOfALostAppend(t *testing.T) {
 	tell(t, func(s *story) {
 		s.loseAppend().m.host.Kill(true)
@@ -293,6 +311,29 @@ func TestARenameLeavesTheOldFileIfTheNewBytesNeverArrive(t *testing.T) {
 		a.cutFromTargets(time.Hour)
 		a.replace("f4", letters(50))
 		time.Sleep(time.Minute)
+		a.m.host.Kill(true)
+		time.Sleep(time.Minute)
+		s.actor("b").expect("f4", old["f4"])
+	})
+}
+
+func TestARenameWaitsForBytesThatTheirNameHasOvertaken(t *testing.T) {
+	tell(t, func(s *story) {
+		a := s.actor("a")
+		old := a.putAll()
+		time.Sleep(untilFlushed)
+		a.put("warm", letters(1))
+		a.put("warmer", letters(1))
+		a.cutFromTargets(time.Hour)
+		a.put("tmp", letters(50))
+		time.Sleep(time.Minute)
+		from, err := a.Lookup(s.ctx, s.dir, "tmp")
+		s.must(err)
+		to, err := a.Lookup(s.ctx, s.dir, "f4")
+		s.must(err)
+		ctx := session.WithChecked(a.m.host.Life, session.Checked{Inode: from.Inode, New: to.Inode})
+		go func() { _ = a.Rename(ctx, s.dir, "tmp", s.dir, "f4", 0) }() // it fails when a dies
+		time.Sleep(10 * time.Second)
 		a.m.host.Kill(true)
 		time.Sleep(time.Minute)
 		s.actor("b").expect("f4", old["f4"])
