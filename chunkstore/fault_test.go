@@ -601,3 +601,37 @@ func benchmarkRead(b *testing.B, n int) {
 		}
 	}
 }
+
+// A process is killed before Pebble has flushed a compaction's edit of the manifest. The next start deletes the old
+// tables, and then the power fails.
+func TestPowerCutAfterAnUnflushedManifest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, _, s := twentyShards(t, format2)
+		must(t, s.FlushTables(), s.CompactTables(t.Context()), putFull(s, 20, 4096), s.Sync(t.Context()))
+		synctest.Wait()
+		var killed *vfs.Disk
+		d.OnOp(func(op vfs.Op, name string) {
+			if op == vfs.OpSync && strings.Contains(name, "MANIFEST-") {
+				killed = d.Fork()
+			}
+		})
+		must(t, s.FlushTables(), s.CompactTables(t.Context()))
+		synctest.Wait()
+		d.OnOp(nil)
+
+		var cut *vfs.Disk
+		killed.OnOp(func(_ vfs.Op, name string) {
+			if strings.HasPrefix(name, "/target/log/") { // the index is open, and has no new manifest yet
+				killed.OnOp(nil)
+				synctest.Wait()
+				must(t, killed.SyncDir("/target/index")) // the kernel may do that at any time
+				cut = killed.CrashClone(vfs.Crash{}, nil)
+			}
+		})
+		storetest.Reopen(t, format2(killed))
+		s = storetest.Reopen(t, format2(cut))
+		if blocks, bad := scrubAll(t, s, 1<<20); blocks != 21 || len(bad) > 0 {
+			t.Errorf("%d blocks, bad stripes %v", blocks, bad)
+		}
+	})
+}

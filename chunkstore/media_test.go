@@ -125,3 +125,15 @@ func testOpenWithABadSector(t *testing.T, options formatOptions) {
 		})
 	}
 }
+
+// The whole disk fails reads for a moment, and is back in time for the self-test.
+func TestAnOutageIsNoBadSector(t *testing.T) {
+	d, _, s := twentyShards(t, format2)
+	back := d.Inject(vfs.Rule{Op: vfs.OpRead, Path: "*.data", Err: syscall.EIO})
+	d.OnOp(func(_ vfs.Op, name string) {
+		if strings.Contains(name, "selftest") {
+			back()
+		}
+	})
+	must(t, readStripe(s, 5))
+}
