@@ -4,14 +4,18 @@ import (
 	"bytes"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"rfs"
+	"rfs/chunkstore"
 	"rfs/internal/parity"
 	"rfs/internal/simnet"
+	"rfs/internal/vfs"
 	"rfs/placement"
+	"rfs/server/internal/peer"
 	"rfs/server/stripe"
 	"rfs/transport/wire"
 )
@@ -221,5 +225,72 @@ func TestRepackRestoresEmptiedShards(t *testing.T) {
 			return c.call(r.Target, wire.OpRepack, wire.AppendRepack(nil, &r), nil, nil).Status == wire.StatusOK
 		})
 		c.check(next, model)
+	})
+}
+
+// After a power cut no member is Whole, so all of them together must tell whether the file has another stripe.
+func TestARebuildAfterAPowerCutAddsNoZeros(t *testing.T) {
+	runResting(t, "", 4, func(c *resting) {
+		data := [][]byte{bytes.Repeat([]byte{1}, unit), bytes.Repeat([]byte{2}, unit-5)}
+		w := c.full(nth(restingStripes), data).send().commit()
+		c.flush(0, 2, 3)
+		for pos := range c.n() {
+			c.cut(pos)
+		}
+		c.startAll()
+		w.expectAt(1)
+	})
+}
+
+// Clients up to release 0.4 pad the shard that they repair.
+func TestAClientsRepairAddsNoZeros(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newClusterOn(t, func() *vfs.Disk { return vfs.NewDisk(0) }, "ec:2+2", 4)
+		first, last := bytes.Repeat([]byte{1}, cell), bytes.Repeat([]byte{2}, cell-5)
+		w := c.full(one, [][]byte{first, last}).send().commit()
+		spoil(t, c.member(1), last)
+
+		padded := c.buf(slices.Concat(last, make([]byte, 5)))
+		defer padded.Release()
+		p := wire.Prepare{Common: c.common(one, 1), Tag: w.tag, W: w.w, Length: cell}
+		p.Flags = wire.FlagRepair | wire.FlagComplete
+		hdr := wire.AppendPrepare(nil, &p, nil, peer.BlockCRCs(p.Key, padded.Bytes()))
+		if rep := c.call(p.Target, wire.OpPrepare, hdr, padded, nil); rep.Status != wire.StatusOK {
+			t.Fatal(rep.Status)
+		}
+		time.Sleep(time.Second) // the target repairs in the background
+		w.expectAt(1)
+	})
+}
+
+// Two shards are wrong in different windows of the comparison. Neither may be rebuilt from the other.
+func TestARepairReadsNoSecondMisfit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const long = 512 << 10 // two windows
+		c := newClusterOn(t, func() *vfs.Disk { return vfs.NewDisk(0) }, "ec:2+2", 4)
+		c.meta.change(t, func(m *placement.Map) (*placement.Map, error) {
+			next := *m
+			next.Epoch, next.Pools = m.Epoch+1, slices.Clone(m.Pools)
+			next.Pools[0].Unit = long
+			return &next, nil
+		})
+		c.spread()
+		want := bytes.Repeat([]byte{1}, long)
+		w := c.full(one, [][]byte{bytes.Clone(want), bytes.Clone(want)})
+		w.shards[0][0]++
+		w.shards[1][long-1]++
+		w.send().commit()
+
+		job := c.job(c.member(c.leader()), one)
+		if odd, err := job.CheckParity(c.ctx(), w.tag, true); err != nil || !slices.Equal(odd, []uint8{0, 1}) {
+			t.Errorf("the misfits are %v: %v", odd, err)
+		}
+		for pos := range 2 {
+			d, got := c.member(pos), make([]byte, long)
+			_, err := d.s.targets[d.id].store.Read(c.common(one, pos).Key, chunkstore.ReadAt{N: long}, got)
+			if err != nil || !bytes.Equal(got, want) {
+				t.Errorf("position %d differs at %d: %v", pos, differ(got, want), err)
+			}
+		}
 	})
 }

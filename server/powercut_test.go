@@ -11,7 +11,9 @@ import (
 	"rfs/internal/simnet"
 	"rfs/internal/vfs"
 	"rfs/placement"
+	"rfs/server/internal/peer"
 	"rfs/server/stripe"
+	"rfs/transport"
 	"rfs/transport/wire"
 )
 
@@ -156,4 +158,41 @@ func (c *resting) cutAll() {
 		c.member(pos).disk = disk
 		c.down(c.member(pos))
 	}
+}
+
+// A dead writer has reached only one member. Its write must not come back beyond the size that was recovered.
+func TestASettledWriteStaysDropped(t *testing.T) {
+	runResting(t, "", 4, func(c *resting) {
+		w, d, p := c.fresh(restingStripes), c.member(0), c.pool()
+		expect := func(when string, want int) {
+			if vs, err := d.s.targets[d.id].versions(c.common(w.x, 0).Key); err != nil || len(vs) != want {
+				c.t.Errorf("%s the member has %d versions, want %d: %v", when, len(vs), want, err)
+			}
+		}
+		w.prepare(0)
+		c.flush(0)
+		expect("at first", 1)
+		file := []rfs.InodeRange{{First: w.x.Inode, End: w.x.Inode + 1}}
+		r := wire.InodeRequest{
+			Extent: wire.Extent{K: p.Scheme.K, M: p.Scheme.M, Unit: p.Unit, Cell: p.Cell},
+			Inodes: wire.PackInodes(file, transport.MaxHeader-wire.InodeRequestSize)[0],
+		}
+		r.Target, r.Flags = d.id, wire.FlagSettle
+		if rep := c.call(d.id, wire.OpExtents, wire.AppendInodeRequest(nil, &r), nil, nil); rep.Status != wire.StatusOK {
+			c.t.Fatal(rep.Status)
+		}
+		expect("after EXTENTS", 0)
+
+		// No server runs on this store, since its resync would drop the write again.
+		o := c.storeOptions(d)
+		o.FS = d.disk.CrashClone(vfs.Crash{}, nil)
+		after, err := chunkstore.Open(o)
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		vs, err := peer.Stored(after, c.common(w.x, 0).Key)
+		if err := errors.Join(err, after.Close()); err != nil || len(vs) > 0 {
+			c.t.Errorf("after a power cut the member has %d versions: %v", len(vs), err)
+		}
+	})
 }
