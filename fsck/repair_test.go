@@ -1,0 +1,63 @@
+package fsck
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"rfs"
+	"rfs/placement"
+	"rfs/transport/wire"
+)
+
+// A drain moves a shard of an orphan after the check has found it, and before the repair.
+func TestAMovedOrphanIsDeleted(t *testing.T) { synctest.Test(t, testAMovedOrphanIsDeleted) }
+
+func testAMovedOrphanIsDeleted(t *testing.T) {
+	c, ctx := startCluster(t, ""), t.Context()
+	fs, end := c.connect()
+	gone, err := fs.Mkdir(ctx, rfs.RootInode, "gone", 0o755, 0, 0) // the orphan gets its number
+	c.ok(err)
+	_, err = fs.Rmdir(ctx, rfs.RootInode, "gone")
+	c.ok(err)
+	for _, path := range []string{"/a", "/b", "/c"} {
+		c.write(fs, path, 0)
+	}
+	m := fs.Map()
+	end()
+	x := &checker{cfg: c.config(), paces: map[rfs.TargetID]chan time.Time{}}
+	x.lines.T = x.cfg.Transport
+	defer x.lines.Close()
+	pool, sl := slotRef{pool: m.Pools[0].ID}.find(m)
+	for pos, id := range sl.Members {
+		p := wire.Prepare{Tag: rfs.Tag{HLC: 1, Session: 1}, W: rfs.ShardSet{0b1111}}
+		p.Common = wire.Common{Target: id, Pool: pool.ID, Epoch: sl.Epoch, Flags: wire.FlagRepair | wire.FlagComplete}
+		p.Key = rfs.ShardKey{Inode: gone.Inode, Shard: uint8(pos)}
+		_, _, err := x.ask(m, answerTime)(ctx, id, wire.OpPrepare, wire.AppendPrepare(nil, &p, nil, nil), nil)
+		c.ok(err)
+	}
+
+	cfg, moved := c.config(), false
+	cfg.Repair, cfg.inMemory = true, 1
+	cfg.Progress = func(s Stage, done, total int64) {
+		if s != CheckingData || done != total-int64(len(pool.Slots)) { // before the last batch
+			return
+		}
+		err := cfg.Meta.Drain(ctx, sl.Members[0], false)
+		if err == nil {
+			_, err = c.WaitMap(ctx, func(m *placement.Map) bool {
+				return !slices.ContainsFunc(m.Pools[0].Slots, func(s placement.Slot) bool { return s.Index(sl.Members[0]) >= 0 })
+			})
+		}
+		moved = err == nil
+	}
+	res, err := Run(ctx, cfg)
+	c.ok(err)
+	if !moved || !slices.ContainsFunc(res.Findings, func(f Finding) bool { return f.Kind == Orphan && f.Repaired }) {
+		t.Fatalf("moved: %v, and the repair finds %+v", moved, res.Findings)
+	}
+	if left, _ := c.check(false); len(left) > 0 {
+		t.Errorf("the repair has left %q", left)
+	}
+}
