@@ -208,7 +208,8 @@ func (fb *fallbacks) flushed(t *Tx, op *metapb.Flushed) *metapb.Response {
 	for _, x := range op.GetProbed() {
 		ino := rfs.InodeID(x.GetInode())
 		if is(ino, true) && fb.of[ino].owed && !fb.awaitsSize(ino) {
-			x = &metapb.Probed{Inode: x.GetInode(), Damaged: true, Gone: true}
+			n := t.readNode(ino) // another client may have given it a size, or cloned bytes into it
+			x = &metapb.Probed{Inode: x.GetInode(), Damaged: true, Gone: n == nil || n.Size == 0}
 		}
 		switch {
 		case !is(ino, true):

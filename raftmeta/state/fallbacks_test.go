@@ -9,6 +9,7 @@ import (
 	"rfs"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/replaced"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
 	"rfs/transport/wire"
@@ -128,5 +129,30 @@ func TestAReplacedFileStaysUntilTheNewOneIsReported(t *testing.T) {
 	f.tellFlushed(&metapb.Flushed{Index: f.index, All: true, Durable: []uint64{f.ino("f")}})
 	if metatest.Must[*attr.Attr](t)(f.s.Attr(rfs.InodeID(old))) == nil {
 		t.Error("a flush has freed the old file, although the writer has reported no byte of the new one")
+	}
+}
+
+// The writer dies with the bytes that it owes. Its file goes, unless another client has given it a size since.
+func TestAnOwedFileWithASizeStaysAsDamaged(t *testing.T) {
+	for _, truncated := range []bool{false, true} {
+		f := newFS(t)
+		f.play("touch f; create tmp")
+		root, old, ino := uint64(rfs.RootInode), f.ino("f"), f.ino("tmp")
+		rename := &metapb.Rename{
+			Parent: root, Name: []byte("tmp"), NewParent: root, NewName: []byte("f"), Flags: uint32(replaced.Owed),
+		}
+		f.want(f.do(f.id, &metapb.Command{Op: &metapb.Command_Rename{Rename: rename}}), wire.StatusOK)
+		end := &metapb.EndSession{Sessions: []uint32{uint32(f.id)}, Expired: true}
+		f.do(0, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: end}})
+		f.do(0, &metapb.Command{Op: &metapb.Command_Recovered{Recovered: &metapb.Recovered{Inode: ino}}})
+		if f.id = f.session(); truncated {
+			op := &metapb.Setattr{Inode: ino, Size: new(int64(5)), Tag: &metapb.Tag{Hlc: f.index + 1, Session: uint32(f.id)}}
+			f.want(f.do(f.id, &metapb.Command{Op: &metapb.Command_Setattr{Setattr: op}}), wire.StatusOK)
+		}
+		f.tellFlushed(&metapb.Flushed{Index: f.index, Probed: []*metapb.Probed{{Inode: ino}}})
+		aside := f.stat(fmt.Sprint("f.damaged-", ino)).GetAttr()
+		if f.ino("f") != old || (aside.GetInode() == ino) != truncated {
+			t.Errorf("truncated %v: f is inode %d, want %d, and the damaged file is %v", truncated, f.ino("f"), old, aside)
+		}
 	}
 }
