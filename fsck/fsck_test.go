@@ -258,7 +258,7 @@ func (s store) edit(ino rfs.InodeID, f func(v []byte)) {
 	_ = closer.Close()
 	rest := v
 	if v[0] == 3 { // the reports of its writers come first
-		rest = v[2+8*bits.OnesCount8(v[1]&31):]
+		rest = v[2+8*bits.OnesCount8(v[1]&63):]
 	}
 	past := 1 // its flags and fields stand between the version and the rest (docs/reference/formats.md)
 	for bit, size := range []int{8, 8, 4, 4, 8, 0, 8, 24} {

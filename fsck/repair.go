@@ -93,22 +93,33 @@ func (c *checker) deleteShards(ctx context.Context, f *Finding) error {
 	if c.names.lostSharer {
 		return fmt.Errorf("it may belong to a name without an inode: the data is kept: %w", rfs.ErrCorrupt)
 	}
-	m, targets := c.newest(), slices.Clone(f.Targets)
-	for _, ref := range f.slots { // a resync or a move may have copied the shards since the check
-		_, sl := ref.find(m)
-		for _, id := range slices.Concat(sl.Members, sl.Incoming) {
-			if m.IsUp(id) && !slices.Contains(targets, id) {
-				targets = append(targets, id)
-			}
-		}
+	if err := c.refresh(ctx); err != nil {
+		return err
 	}
-	for _, id := range targets {
+	m := c.newest()
+	for _, id := range f.holders(m) {
 		hdr := wire.AppendCommon(nil, &wire.Common{Target: id, Key: rfs.ShardKey{Inode: f.Inode}})
 		if _, _, err := c.ask(m, repairTime)(ctx, id, wire.OpDelete, hdr, nil); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// holders returns the targets that may have shards of an orphan: a resync or a move may have copied them since the
+// check. A finding from before an interruption has lost its slots, and so concerns all targets.
+func (f *Finding) holders(m *placement.Map) []rfs.TargetID {
+	all := slices.Clone(f.Targets)
+	for _, t := range m.Targets {
+		has := func(ref slotRef) bool {
+			_, sl := ref.find(m)
+			return slices.Contains(sl.Members, t.ID) || slices.Contains(sl.Incoming, t.ID)
+		}
+		if m.IsUp(t.ID) && !slices.Contains(all, t.ID) && (f.slots == nil || slices.ContainsFunc(f.slots, has)) {
+			all = append(all, t.ID)
+		}
+	}
+	return all
 }
 
 func (c *checker) growFile(ctx context.Context, f *Finding) error {

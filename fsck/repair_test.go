@@ -21,9 +21,7 @@ func testAMovedOrphanIsDeleted(t *testing.T) {
 	c.ok(err)
 	_, err = fs.Rmdir(ctx, rfs.RootInode, "gone")
 	c.ok(err)
-	for _, path := range []string{"/a", "/b", "/c"} {
-		c.write(fs, path, 0)
-	}
+	c.write(fs, "/a", 0)
 	m := fs.Map()
 	end()
 	x := &checker{cfg: c.config(), paces: map[rfs.TargetID]chan time.Time{}}
@@ -39,9 +37,9 @@ func testAMovedOrphanIsDeleted(t *testing.T) {
 	}
 
 	cfg, moved := c.config(), false
-	cfg.Repair, cfg.inMemory = true, 1
+	cfg.Repair = true
 	cfg.Progress = func(s Stage, done, total int64) {
-		if s != CheckingData || done != total-int64(len(pool.Slots)) { // before the last batch
+		if s != CheckingData || done != total {
 			return
 		}
 		err := cfg.Meta.Drain(ctx, sl.Members[0], false)
