@@ -14,6 +14,7 @@ import (
 
 	"rfs"
 	"rfs/internal/vfs"
+	"rfs/internal/vfs/strictlog"
 )
 
 var be = binary.BigEndian
@@ -232,7 +233,7 @@ func (s *Store) openIndex(dir string, create bool) (err error) {
 		cache = sharedCache()
 	}
 	o := &pebble.Options{
-		FS:                         &indexFS{FS: s.o.FS.Pebble(), s: s},
+		FS:                         &indexFS{FS: strictlog.FS{FS: s.o.FS.Pebble()}, s: s},
 		Cache:                      cache,
 		Comparer:                   comparer,
 		FormatMajorVersion:         pebble.FormatColumnarBlocks,

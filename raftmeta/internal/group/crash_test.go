@@ -2,6 +2,7 @@ package group
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -370,5 +371,19 @@ func TestCrashEverywhere(t *testing.T) {
 	t.Logf("%d power cuts in %d steps", len(l.points), len(l.images))
 	if len(l.points) < 200 {
 		t.Errorf("only %d", len(l.points))
+	}
+}
+
+// An earlier release may have replayed its log past a lost record.
+func TestAStateAheadOfItsCommitIndexIsDamage(t *testing.T) {
+	l := newLife(t)
+	l.step(true, func() error { return l.g.init(birth) })
+	l.write(l.g.applied.Index, l.entries(2))
+	old := l.g.rlog.hard
+	l.commit(l.last)
+	metatest.OK(t, l.g.persist(&raft.Ready{HardState: old}))
+	l.close()
+	if _, err := Open(l.cfg); !errors.Is(err, ErrDamaged) {
+		t.Errorf("the store opens with %v", err)
 	}
 }

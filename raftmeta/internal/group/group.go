@@ -227,6 +227,9 @@ func (g *Group) startRaft(self identity, half byte) error {
 	if first, last := rlog.span(); g.applied.Index+1 < first || g.applied.Index > last {
 		return rlog.damaged("it has entries %d to %d, the state is at %d", first, last, g.applied.Index)
 	}
+	if commit := rlog.hard.GetCommit(); g.applied.Index > commit { // Raft would panic
+		return rlog.damaged("committed up to %d, but the state is at %d", commit, g.applied.Index)
+	}
 	g.rlog = rlog
 	err = g.witness.save(func(t *testimony) {
 		if t.ID != 0 && t.identity() != self {

@@ -21,6 +21,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"rfs"
+	"rfs/internal/vfs/strictlog"
 	"rfs/raftmeta/attr"
 )
 
@@ -29,7 +30,7 @@ import (
 const storeFormat = pebble.FormatValueSeparation
 
 func storeOptions(fs vfs.FS) *pebble.Options {
-	p := &pebble.Options{FS: fs, FormatMajorVersion: storeFormat, MemTableSize: 16 << 20, CacheSize: 64 << 20}
+	p := &pebble.Options{FS: strictlog.FS{FS: fs}, FormatMajorVersion: storeFormat, MemTableSize: 16 << 20, CacheSize: 64 << 20}
 	p.LoadBlockSema = fifo.NewSemaphore(diskReads)
 	// When level 0 gets too deep, Pebble stops all writes, the log's too. So it starts a further compaction for each two
 	// sublevels, and for each 256 MiB of debt.
