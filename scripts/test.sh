@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # usage: scripts/test.sh plain|invariants|race|cover [SET... | PACKAGE... [FLAG...]]
 # Runs Go tests in one kind of build. `make test` and `make cover` call it, and pass the settings of `make` in
-# CGO_ENABLED and GOFLAGS, so that no package is compiled twice. The first five sets are the default, and have all tests:
+# CGO_ENABLED and GOFLAGS, so that no package is compiled twice. By default it runs all tests. The sets are:
 #
 #   quick    the packages that no other set has
 #   serial   those without goroutines
