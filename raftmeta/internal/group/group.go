@@ -214,21 +214,24 @@ func (g *Group) startRaft(self identity, half byte) error {
 	if err != nil {
 		return err
 	}
+	owing := func(damage error) error { // the log knows more than a witness that a power cut has set back
+		g.witness.change(func(t *testimony) { t.Owed = later(t.Owed, rlog.promises().Last) })
+		return damage
+	}
 	if err := g.machine.Open(half); errors.Is(err, attr.ErrTooOld) {
 		return fmt.Errorf("metadata state in %s: %w", g.cfg.Dir, err)
-	} else if isDamage(err) { // the log knows more than a witness that a power cut has set back
-		g.witness.change(func(t *testimony) { t.Owed = later(t.Owed, rlog.promises().Last) })
-		return damagedStore(g.cfg.Dir, err)
+	} else if isDamage(err) {
+		return owing(damagedStore(g.cfg.Dir, err))
 	} else if err != nil {
 		return fmt.Errorf("metadata state in %s: %w; %s", g.cfg.Dir, err, replaceStore)
 	}
 	g.applied = *g.noteApplied()
 	rlog.conf, rlog.snapshot = g.machine.ConfState, g.takeSnapshot
 	if first, last := rlog.span(); g.applied.Index+1 < first || g.applied.Index > last {
-		return rlog.damaged("it has entries %d to %d, the state is at %d", first, last, g.applied.Index)
+		return owing(rlog.damaged("it has entries %d to %d, the state is at %d", first, last, g.applied.Index))
 	}
 	if commit := rlog.hard.GetCommit(); g.applied.Index > commit { // Raft would panic
-		return rlog.damaged("committed up to %d, but the state is at %d", commit, g.applied.Index)
+		return owing(rlog.damaged("committed up to %d, but the state is at %d", commit, g.applied.Index))
 	}
 	g.rlog = rlog
 	err = g.witness.save(func(t *testimony) {

@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"rfs"
+	"rfs/internal/vfs/strictlog"
 	"rfs/raftmeta/attr"
 )
 
@@ -99,7 +100,7 @@ func inspectWAL(fs vfs.FS, dir string) (_ tail, number uint64, _ error) {
 // lastInWAL returns the last entry that can be read from the write-ahead logs of a store that does not open. They have
 // the seconds that a power cut has taken from the witness.
 func lastInWAL(fs vfs.FS, dir string) (last position) {
-	logs, _ := wal.Scan(wal.Dir{FS: fs, Dirname: dir}) // the witness has to do then
+	logs, _ := wal.Scan(wal.Dir{FS: strictlog.FS{FS: fs}, Dirname: dir}) // the witness has to do then
 	for _, log := range logs {
 		r := log.OpenForRead()
 		for one, _, err := r.NextRecord(); err == nil; one, _, err = r.NextRecord() {
