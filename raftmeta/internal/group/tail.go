@@ -96,7 +96,8 @@ func wasSynced(log []byte, bad int, number uint32) bool {
 	return false
 }
 
-// mayBelongTo reports whether a chunk has the log's number but for one byte. The old bytes of a reused file seldom have.
+// mayBelongTo reports whether a chunk has the log's number but for one byte. The old bytes of a file that
+// an earlier release has reused seldom have.
 func mayBelongTo(chunk []byte, number uint32) bool {
 	return nonzero(binary.LittleEndian.AppendUint32(nil, binary.LittleEndian.Uint32(chunk[7:])^number)) <= 1
 }

@@ -17,7 +17,7 @@ func readFile(t *testing.T, d *vfs.Disk, name string) []byte {
 }
 
 // Each wrong byte in a log's last records is noticed, and missing sectors are not. The first log of a store has
-// another format than the later ones, and the fourth reuses a file.
+// another format than the later ones.
 func TestJudgeTail(t *testing.T) {
 	d := vfs.NewDisk(0)
 	g := walGroup(t, d)

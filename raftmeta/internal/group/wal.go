@@ -2,6 +2,7 @@ package group
 
 import (
 	"errors"
+	"os"
 	"strings"
 	"syscall"
 
@@ -13,9 +14,8 @@ import (
 // paddedWALs is a file system that writes zeros ahead of the records in Pebble's write-ahead logs.
 //
 // A sync of a file that has grown must commit the file system's journal, even if the blocks were preallocated. That
-// takes a second write and a second flush of the device, after the first. Pebble avoids it by reusing old logs, but it
-// has none after a start, and each of the first ones is shorter than the next. With the zeros, only one sync in
-// hundreds finds that the file has grown.
+// takes a second write and a second flush of the device, after the first. With the zeros, only one sync in hundreds
+// finds that the file has grown.
 //
 // The format stays the same: Pebble treats the zeros after the last record like the old contents of a reused log.
 type paddedWALs struct{ vfs.FS }
@@ -30,17 +30,13 @@ func (p paddedWALs) Create(name string, c vfs.DiskWriteCategory) (vfs.File, erro
 	return &paddedWAL{File: f}, nil
 }
 
-// ReuseForWrite is only called for logs.
+// ReuseForWrite is only called for logs, and reuses none. After a crash Pebble would read on into the old bytes, and a
+// user's extended attribute there can have the form of a record.
 func (p paddedWALs) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	f, err := p.FS.ReuseForWrite(oldname, newname, c)
-	if err != nil || inMemory(f, newname) {
-		return f, err
+	if err := p.Remove(oldname); err != nil && !os.IsNotExist(err) { // the call is repeated on a full disk
+		return nil, err
 	}
-	st, err := f.Stat()
-	if err != nil {
-		return nil, errors.Join(err, f.Close())
-	}
-	return &paddedWAL{File: f, size: st.Size()}, nil
+	return p.Create(newname, c)
 }
 
 // inMemory reports whether the file is on tmpfs, where the zeros would cost a copy and save no flush.

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -11,9 +12,12 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/batchrepr"
+	"github.com/cockroachdb/pebble/v2/record"
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"rfs/internal/vfs"
+	"rfs/raftmeta/metatest"
 )
 
 func walGroup(t *testing.T, d *vfs.Disk) *Group {
@@ -51,7 +55,7 @@ func TestAppendsSeldomLengthenTheWAL(t *testing.T) {
 	}
 }
 
-// Earlier releases open the store without paddedWALs. They find all synced records, in new logs and in reused ones.
+// Earlier releases open the store without paddedWALs. They find all synced records.
 func TestPaddedWALAfterCrash(t *testing.T) {
 	d, rng := vfs.NewDisk(0), rand.New(rand.NewPCG(1, 2))
 	g := walGroup(t, d)
@@ -116,7 +120,7 @@ func TestPaddedWALAfterTwoCrashes(t *testing.T) {
 		}
 		for i := range add {
 			if i > 0 {
-				err = errors.Join(err, db.Flush()) // begins the next log; from the third on it is a reused one
+				err = errors.Join(err, db.Flush()) // begins the next log
 			}
 			appendSynced(t, &Group{db: db}, from.records+i)
 			mu.Lock()
@@ -133,6 +137,32 @@ func TestPaddedWALAfterTwoCrashes(t *testing.T) {
 		images := run(first, paddedWALs{first.disk.Pebble()}, 0)
 		second := images[rng.IntN(len(images))]
 		run(second, second.disk.Pebble(), 0) // as an earlier release
+	}
+}
+
+// A value has the bytes of records, as an extended attribute can. The logs after it end at each offset within one.
+func TestNoOldValueIsReplayedAsARecord(t *testing.T) {
+	d := vfs.NewDisk(0)
+	g := walGroup(t, d)
+	var batch pebble.Batch
+	var chunk bytes.Buffer
+	metatest.OK(t, batch.Set([]byte("value"), []byte("replayed"), nil))
+	batchrepr.SetSeqNum(batch.Repr(), 1<<20)
+	w := record.NewWriter(&chunk)
+	_, err := w.WriteRecord(batch.Repr())
+	metatest.OK(t, errors.Join(err, w.Close()))
+	for range 4 {
+		metatest.OK(t, errors.Join(g.db.Set([]byte("xattr"), bytes.Repeat(chunk.Bytes(), 500), nil), g.db.Flush()))
+	}
+	for range chunk.Len() {
+		const overhead = longHeader + batchrepr.HeaderLen + 4
+		metatest.OK(t, g.db.Set([]byte("x"), make([]byte, 2*chunk.Len()+1-overhead), nil))
+		db, err := openPebble("meta", storeOptions(d.Fork().Pebble()), g.log, newStoreFailure())
+		metatest.OK(t, err)
+		if v, err := get(db, []byte("value")); v != nil || err != nil {
+			t.Errorf("the store has %q, which nobody has set: %v", v, err)
+		}
+		metatest.OK(t, db.Close())
 	}
 }
 
