@@ -42,6 +42,14 @@ type fileLease struct {
 	watched bool // the file is in sharedFiles; guarded by mu
 }
 
+// accept is setMode for the answer to an open. Beside a write lease, the only other writer can be a dead one whose size
+// is not recovered yet. Its bytes may lie anywhere. mu is held.
+func (fl *fileLease) accept(res *attr.OpenResult) {
+	if fl.setMode(res.Cache, res.Grant); res.Cache == attr.CacheReadWrite && res.Attr.Writers {
+		fl.blank.Inherit(attr.MaxFileSize)
+	}
+}
+
 // setMode accepts the cache mode of a grant or recall, unless that is older than the one in force. It reports whether
 // the client has lost the write lease. A grant never lowers the mode: for that the service sends a recall before it
 // answers an open. mu is held.
@@ -167,7 +175,7 @@ func (fl *fileLease) claim(ctx context.Context) error {
 	fl.grants.EndRequest(res.Grant, time.Now())
 	if err == nil {
 		fl.adopt(&res.Attr)
-		fl.setMode(res.Cache, res.Grant) // also puts the inode back into sharedFiles
+		fl.accept(&res) // also puts the inode back into sharedFiles
 		fl.disk.learn(fl.fileState, &res)
 	}
 	return err

@@ -125,7 +125,7 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	}
 	ino.adopt(&res.Attr)
 	ino.access.Adopt(&res.Attr) // another client may have changed a file that this one still remembers
-	ino.lease.setMode(res.Cache, res.Grant)
+	ino.lease.accept(&res)
 	if r, ok := fs.earlyRecalls[ino.id]; ok {
 		ino.lease.setMode(r.Mode, r.At)
 	}

@@ -268,13 +268,15 @@ func (r *Replica) opened(ctx context.Context, l *lead, id rfs.SessionID, rep *me
 	if !settled {
 		return l.pending()
 	}
+	recovers := r.st.Recovers(ino) // the wait for a dead writer's size has timed out
 	a, err := r.st.Attr(ino)
 	if err != nil {
 		return metapb.Refuse(wire.StatusIO, "%v", err)
 	}
-	if a != nil && a.Change != rep.GetAttr().GetChange() {
+	if a != nil && (recovers || a.Change != rep.GetAttr().GetChange()) {
 		rep = proto.CloneOf(rep)
 		rep.Attr = attr.ToPB(a)
+		rep.Attr.Writers = recovers
 	}
 	return rep
 }

@@ -156,28 +156,45 @@ func TestFsyncFailsForLossesBeforeANewSession(t *testing.T) {
 	}
 }
 
-// The writer's session ends while the only targets with its bytes are down, and spares have taken their places.
+// dieInAnOutage ends the session of f's writer while the only targets with its 100 bytes are down, and spares have taken
+// their places.
+func (s *story) dieInAnOutage() {
+	spec := attr.PoolSpec{Name: "copies", Scheme: placement.Scheme{K: 1, M: 2}, Slots: 1, Unit: stripeSize, Cell: cell}
+	pool, err := s.c.admin.CreatePool(s.ctx, spec)
+	a := s.actor("a")
+	s.must(errors.Join(err, a.m.meta.(*session.Client).SetPool(s.ctx, s.dir, pool)))
+	m, err := s.c.admin.RefreshMap(s.ctx)
+	f := a.open("f", client.OpenWrite)
+	s.must(errors.Join(err, a.SyncDir(s.ctx, s.dir)))
+	s.flushAt(f, letters(100), 0)
+	a.m.host.Kill(true)
+	members := slices.DeleteFunc(slices.Clone(s.c.stores), func(d *daemon) bool { return !m.Pool(pool).Slots[0].Names(d.id) })
+	for _, d := range members {
+		s.must(d.run.store.Sync(s.ctx))
+	}
+	s.c.cutPower(members[:2], s.c.rand(1), 0)
+	time.Sleep(targetLease / 2)
+	s.c.cutPower(members[2:], s.c.rand(1), 0)
+	time.Sleep(time.Minute)
+}
+
 func TestADeadWritersSizeWaitsForTheTargets(t *testing.T) {
 	tell(t, func(s *story) {
-		spec := attr.PoolSpec{Name: "copies", Scheme: placement.Scheme{K: 1, M: 2}, Slots: 1, Unit: stripeSize, Cell: cell}
-		pool, err := s.c.admin.CreatePool(s.ctx, spec)
-		a := s.actor("a")
-		s.must(errors.Join(err, a.m.meta.(*session.Client).SetPool(s.ctx, s.dir, pool)))
-		m, err := s.c.admin.RefreshMap(s.ctx)
-		f := a.open("f", client.OpenWrite)
-		s.must(errors.Join(err, a.SyncDir(s.ctx, s.dir)))
-		s.flushAt(f, letters(100), 0)
-		a.m.host.Kill(true)
-		members := slices.DeleteFunc(slices.Clone(s.c.stores), func(d *daemon) bool { return !m.Pool(pool).Slots[0].Names(d.id) })
-		for _, d := range members {
-			s.must(d.run.store.Sync(s.ctx))
-		}
-		s.c.cutPower(members[:2], s.c.rand(1), 0)
-		time.Sleep(targetLease / 2)
-		s.c.cutPower(members[2:], s.c.rand(1), 0)
-		time.Sleep(time.Minute)
+		s.dieInAnOutage()
 		s.must(s.c.heal(s.ctx))
 		s.actor("b").expect("f", letters(100))
+	})
+}
+
+func TestATruncationCutsBytesWhoseSizeIsNotRecovered(t *testing.T) {
+	tell(t, func(s *story) {
+		s.dieInAnOutage()
+		f, done := s.actor("b").open("f", client.OpenWrite), make(chan error)
+		go func() { done <- errors.Join(f.Truncate(s.ctx, 10), f.Close(s.ctx)) }()
+		time.Sleep(time.Second)
+		s.must(errors.Join(s.c.heal(s.ctx), <-done))
+		time.Sleep(time.Minute)
+		s.actor("c").expect("f", letters(10))
 	})
 }
 
