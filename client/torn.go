@@ -63,17 +63,26 @@ func (er *endRepair) readableSize(ctx context.Context, size int64) (int64, error
 	end, known := gap.Get(f)
 	if !known {
 		var err error
-		if end, err = er.findGap(ctx, f.Sure(), f.End); err != nil {
-			return 0, fmt.Errorf("the end of %v, whose writer has died: %w", er.id, err)
+		if end, err = er.noteGap(ctx, f); err != nil {
+			return 0, err
 		}
-		er.mu.Lock()
-		er.firstGap.Set(f, end)
-		er.mu.Unlock()
 	}
 	if end == f.End {
 		return size, nil
 	}
 	return min(size, end), nil
+}
+
+// noteGap asks the targets for the first gap in the unsure bytes of f, and records it.
+func (er *endRepair) noteGap(ctx context.Context, f attr.Filled) (int64, error) {
+	end, err := er.findGap(ctx, f.Sure(), f.End)
+	if err != nil {
+		return 0, fmt.Errorf("the end of %v, whose writer has died: %w", er.id, err)
+	}
+	er.mu.Lock()
+	defer er.mu.Unlock()
+	er.firstGap.Set(f, end)
+	return end, nil
 }
 
 // findGap returns the first gap from off to end, or else end. A stripe in a forfeited slot is no gap, since it may have
@@ -109,7 +118,15 @@ func (er *endRepair) cutTorn(ctx context.Context) error {
 		er.vouch()
 		return nil
 	}
-	if err := er.cutBack(ctx, func() (int64, bool, error) { now, _, is := er.tornNow(); return end, is && now == f, nil }); err != nil {
+	err = er.cutBack(ctx, func() (int64, bool, error) {
+		end, err := er.noteGap(ctx, f) // bytes may have arrived before the targets fenced the writer
+		if err == nil {
+			_, err = er.fs.Getattr(ctx, er.id) // the search may have waited for an outage
+		}
+		now, _, is := er.tornNow()
+		return end, is && now == f && end < f.End, err
+	})
+	if err != nil {
 		return err
 	}
 	return er.cutTorn(ctx) // another client may have cut the file first

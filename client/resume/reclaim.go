@@ -235,7 +235,7 @@ func (of *openFile) rewrite(ctx context.Context, c *client.FS) error {
 			return err
 		}
 	}
-	if h.Size() < of.claim.End { // the size is current: the open waited until the targets had reported it
+	if h.Size() < of.claim.End { // the open has waited up to 10 s for the targets to report the size
 		return errors.New("the targets lack the end of the file")
 	}
 	return nil

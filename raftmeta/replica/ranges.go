@@ -123,6 +123,9 @@ func resized(cmd *metapb.Command) rfs.InodeID {
 // resize recalls the leases itself.
 func (l *lead) resize(ctx context.Context, ino rfs.InodeID, cmd *metapb.Command, execute func() *metapb.Response) *metapb.Response {
 	id := rfs.SessionID(cmd.GetSession())
+	if tag := cmd.GetSetattr().GetTag(); tag.GetHlc() != 0 && l.r.st.Recovers(ino) { // the state lacks the dead writer's clock
+		tag.Hlc = max(tag.GetHlc(), l.keeper.Sizes.Clock()+1)
+	}
 	for {
 		rep := l.tryResize(ino, cmd, execute)
 		if rep.GetStatus() != uint32(wire.StatusWouldBlock) || l.grants.asks(id) {

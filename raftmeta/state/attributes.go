@@ -82,6 +82,8 @@ func (ns *names) resize(t *Tx, id rfs.SessionID, n *Inode, op *metapb.Setattr, t
 		return
 	}
 	ns.unsynced.noteChange(n, 0)
+	ns.grants.cutRecover(t, n.Inode)
+	ns.fallbacks.noteTruncation(t, n)
 	*ns.shrunk.bucket(n.Inode) = t.index
 	n.reach = 0 // each target that gets the TRIM remembers the tag, also if it never had bytes of the file
 	kept := n.Trims[:0]

@@ -84,7 +84,8 @@
 //	                          flags 1 (1: it has spare bytes), if not 0
 //	h inode 8                 file whose writers may not have heard of truncations: its size before them 8
 //	v inode 8                 file whose writer died: its size is to be recovered; layout | since cluster version 8:
-//	                          its accounts of directory, user and group, 8 each
+//	                          its accounts of directory, user and group, 8 each | since version 9, if it was truncated
+//	                          meanwhile: 1
 //	{                         Raft index up to which all reported writes are flushed 8; since cluster version 9, as are
 //	                          the next two
 //	{ pool 4 | slot 4         losses of a slot: n x (after which Raft index 8 | up to which 8 | epoch of the map 8)

@@ -136,6 +136,13 @@ func (fb *fallbacks) noteCommit(t *Tx, n *Inode) {
 	}
 }
 
+// noteTruncation is noteCommit for a truncation. An emptied file is owed no bytes.
+func (fb *fallbacks) noteTruncation(t *Tx, n *Inode) {
+	if n.Size == 0 {
+		fb.noteCommit(t, n)
+	}
+}
+
 // noteRecovery is noteCommit for the size of a dead writer's file.
 func (fb *fallbacks) noteRecovery(t *Tx, n *Inode) {
 	if f := fb.of[n.Inode]; f != nil && f.owed && n.Size == 0 {

@@ -125,7 +125,8 @@ func (t *Tx) markWritten(ino rfs.InodeID, ended bool) {
 // recovered stores the size that the targets found for a file whose writer died.
 func (ns *names) recovered(t *Tx, op *metapb.Recovered) *metapb.Response {
 	n := t.readAnyNode(rfs.InodeID(op.GetInode()))
-	if _, waits := ns.grants.recover[rfs.InodeID(op.GetInode())]; waits {
+	x, waits := ns.grants.recover[rfs.InodeID(op.GetInode())]
+	if waits {
 		ns.streams.noteClose(t, rfs.InodeID(op.GetInode()))
 	}
 	ns.grants.dropRecover(t, rfs.InodeID(op.GetInode()))
@@ -134,7 +135,15 @@ func (ns *names) recovered(t *Tx, op *metapb.Recovered) *metapb.Response {
 		return &metapb.Response{}
 	}
 	if ns.cluster.has(placement.Version3) {
-		n.Recover(op.GetSize(), t.now)
+		size := op.GetSize()
+		if x.isCut {
+			size = 0
+		}
+		// addRecover has doubted the dead writer's unsure bytes. Any others are a living writer's, and must not be cut off.
+		if _, writers := ns.grants.users(n.Inode); writers && !n.Filled.Doubt && n.Place.Pack == 0 && ns.cluster.has(placement.Version9) {
+			n.Filled.DropUnsure()
+		}
+		n.Recover(size, t.now)
 		t.noteContent(n)
 		ns.unsynced.noteChange(n, 0)
 		ns.fallbacks.noteRecovery(t, n)

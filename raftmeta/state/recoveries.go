@@ -12,6 +12,8 @@ type recovery struct {
 	layout rfs.Layout
 	// accounts are those in which the writer has reserved its bytes. They are stored since version 8, and else zero.
 	accounts attr.Accounts
+	// isCut says that a client has truncated the file since, so the size on the targets no longer counts.
+	isCut bool
 }
 
 // anyAccount counts the recoveries whose accounts are not known.
@@ -36,6 +38,7 @@ func (g *grants) loadRecover(k, v []byte) error {
 			x.accounts[i] = rfs.InodeID(d.U64())
 		}
 	}
+	x.isCut = d.More() && d.U8() != 0
 	g.recover[inoAt(k)] = x
 	x.count(g.recoveries, 1)
 	return d.End("file to recover")
@@ -46,21 +49,45 @@ func (g *grants) addRecover(t *Tx, n *Inode) {
 		n.Holes = 0
 		t.putNode(n)
 	}
-	x, e := recovery{layout: n.Layout}, codec.Encoder{}
-	e.Layout(n.Layout)
+	// Opens do not wait for a slow recovery, and the next writer's report must not vouch for the unsent bytes.
+	if n.Filled.Unsure > 0 && n.Place.Pack == 0 && g.cluster.has(placement.Version9) {
+		if n.Filled.Doubt = true; n.Filled.End < n.Size { // as in Attr.Recover: synced bytes may follow
+			n.Filled.DropUnsure()
+		}
+		t.putNode(n)
+	}
+	x := recovery{layout: n.Layout}
 	if g.cluster.has(placement.Version8) {
 		x.accounts = n.Accounts()
-		for _, id := range x.accounts {
-			e.U64(uint64(id))
-		}
 	}
 	if old, ok := g.recover[n.Inode]; ok {
 		old.count(g.recoveries, -1)
 	}
-	g.recover[n.Inode] = x
 	x.count(g.recoveries, 1)
-	t.set(keyOf(t.half, kRecover).ino(n.Inode), e)
+	g.putRecover(t, n.Inode, x)
 	t.effects.Queued = true
+}
+
+// cutRecover notes the truncation of a file, if its size is being recovered.
+func (g *grants) cutRecover(t *Tx, ino rfs.InodeID) {
+	if x, ok := g.recover[ino]; ok && g.cluster.has(placement.Version9) {
+		x.isCut = true
+		g.putRecover(t, ino, x)
+	}
+}
+
+func (g *grants) putRecover(t *Tx, ino rfs.InodeID, x recovery) {
+	var e codec.Encoder
+	if e.Layout(x.layout); g.cluster.has(placement.Version8) {
+		for _, id := range x.accounts {
+			e.U64(uint64(id))
+		}
+	}
+	if x.isCut {
+		e.U8(1)
+	}
+	g.recover[ino] = x
+	t.set(keyOf(t.half, kRecover).ino(ino), e)
 }
 
 // dropRecover ends the recovery of a file. It wakes the opens of the file, and the commands that wait for the spare

@@ -1,7 +1,6 @@
 package keeper
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -55,6 +54,9 @@ func (s *Sizes) noteClocks(h *metapb.Heartbeat) {
 		}
 	}
 }
+
+// Clock returns the highest clock among the tags that targets have reported, those of dead writers included.
+func (s *Sizes) Clock() uint64 { return s.stored.Get() }
 
 // pass asks the targets for the sizes of some files. Files that clients wait for are among the first.
 func (s *Sizes) pass() rest {
@@ -127,8 +129,6 @@ func (s *Sizes) recoverAlike(layout rfs.Layout, inodes []rfs.InodeID) error {
 		if end > 0 {
 			if a, err := s.certainAttr(ino); err != nil || a == nil || a.Size < before[object].Size {
 				end = 0
-			} else if end > a.Size && a.Change != before[object].Change && s.isOverdue(ino) {
-				return fmt.Errorf("inode %v may have been truncated meanwhile", ino)
 			}
 		}
 		op := &metapb.Recovered{Inode: uint64(ino), Size: end}
@@ -157,14 +157,6 @@ func (s *Sizes) certainAttr(ino rfs.InodeID) (*attr.Attr, error) {
 		return nil, err
 	}
 	return a, nil
-}
-
-// isOverdue reports whether clients no longer wait for the size of a file.
-func (s *Sizes) isOverdue(ino rfs.InodeID) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	began, ok := s.awaited[ino]
-	return ok && time.Since(began) >= recoverTime
 }
 
 // Await reports whether an open should wait for the file's size to be recovered. It also puts the file into the next

@@ -198,6 +198,34 @@ func TestATruncationCutsBytesWhoseSizeIsNotRecovered(t *testing.T) {
 	})
 }
 
+// A stat has published bytes that the dead writer had not sent. Its recovery waits for the slots that the file does not use.
+func TestAWriteBeforeTheRecoveryVouchesForNoUnsentBytes(t *testing.T) {
+	tell(t, func(s *story) {
+		spec := attr.PoolSpec{Name: "copies", Scheme: placement.Scheme{K: 1, M: 1}, Slots: 8, Unit: stripeSize, Cell: cell}
+		pool, err := s.c.admin.CreatePool(s.ctx, spec)
+		a, b := s.actor("a"), s.actor("b")
+		s.must(errors.Join(err, a.m.meta.(*session.Client).SetPool(s.ctx, s.dir, pool)))
+		f := a.open("f", client.OpenWrite)
+		s.flushAt(f, letters(100), 0)
+		s.must(f.Sync(s.ctx))
+		a.cutFromTargets(time.Hour)
+		_, err = f.WriteAt(s.ctx, letters(100), 100)
+		s.must(err)
+		at, err := b.Getattr(s.ctx, f.Inode())
+		s.must(err)
+		a.m.host.Kill(true)
+		_, slot, err := a.Map().Slot(at.Layout, 0)
+		s.must(err)
+		s.c.cutPower(slices.DeleteFunc(slices.Clone(s.c.stores), func(d *daemon) bool { return slot.Names(d.id) }), s.c.rand(1), 0)
+		done := make(chan struct{})
+		go func() { defer close(done); b.putAt("f", letters(10), 0) }()
+		time.Sleep(2 * time.Minute)
+		s.must(s.c.heal(s.ctx))
+		<-done
+		s.actor("c").expect("f", letters(100))
+	})
+}
+
 func TestFsyncFailsOnlyForFilesWithUnsyncedWrites(t *testing.T) {
 	tell(t, func(s *story) {
 		a := s.actor("a")
