@@ -16,6 +16,7 @@ type node struct {
 	pos      uint8
 	readable bool
 	whole    bool // has every write that returned, also if it is not readable
+	current  bool // see Member.Current
 	absent   bool
 	floor    rfs.Tag
 	bad      bool // its blocks cannot be read
@@ -105,7 +106,7 @@ func (c *cluster) view(sync bool) (v *View, live []*node) {
 			v.Absent.Add(n.pos)
 			continue
 		}
-		v.Members = append(v.Members, Member{Pos: n.pos, Readable: n.readable, Whole: n.whole})
+		v.Members = append(v.Members, Member{Pos: n.pos, Readable: n.readable, Whole: n.whole, Current: n.current})
 		live = append(live, n)
 	}
 	return v, live

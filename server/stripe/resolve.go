@@ -17,6 +17,8 @@ type Member struct {
 	Whole bool
 	// Holder says that a member has every synced write.
 	Holder bool
+	// Current says that a Holder also has every write for which an fsync can still succeed.
+	Current bool
 }
 
 // hasReturned reports whether the member has every acknowledged write.
@@ -119,7 +121,7 @@ type Event struct {
 	Copied  rfs.Tag   // Query: see View.Copied
 	Missing bool      // Commit: the member does not hold the version, or not any more
 	// Corrupt is the version of a Repair that has failed for bad blocks. It is dropped if a member proves that its
-	// write has not returned.
+	// write has not returned, or that no fsync succeeds for it.
 	Corrupt ID
 }
 
@@ -301,11 +303,14 @@ func surveyVersion(v *View, id ID, held [][]Version) (s state) {
 		}
 		at.Add(m.Pos)
 	}
-	denied := false
+	denied, unsynced := false, false
 	for i, m := range v.Members {
-		if m.hasReturned() && s.version.W.Has(m.Pos) && !slices.Contains(s.holders, i) && !superseded(held[i], id) {
-			s.witness = true
-			denied = denied || !slices.ContainsFunc(held[i], s.version.isWriteOf)
+		if !s.version.W.Has(m.Pos) || slices.Contains(s.holders, i) || superseded(held[i], id) {
+			continue
+		}
+		s.witness = s.witness || m.hasReturned()
+		if !slices.ContainsFunc(held[i], s.version.isWriteOf) {
+			denied, unsynced = denied || m.hasReturned(), unsynced || m.Current
 		}
 	}
 	// A member that holds the same write under a higher tag does not refute it: the client may have retagged it there
@@ -317,6 +322,9 @@ func surveyVersion(v *View, id ID, held [][]Version) (s state) {
 		s.partial(v, at, unseen)
 	}
 	s.buildable = s.buildable && !(isCorrupt && denied)
+	if id == v.corrupt && unsynced && v.Cold() && unseen.IsEmpty() {
+		s.buildable, s.hopeless = false, true
+	}
 	return s
 }
 

@@ -417,20 +417,22 @@ func TestResolverStopsAtAFailure(t *testing.T) {
 // Exactly k members have a version, and one of them has a bad block.
 func TestAnUnfinishedWriteWithABadBlock(t *testing.T) {
 	for _, x := range []struct {
-		name                   string
-		readable               rfs.ShardSet
-		complete, absent, goes bool
+		name                            string
+		readable                        rfs.ShardSet
+		complete, current, absent, goes bool
 	}{
 		{name: "a dead writer", readable: set(0, 1, 2, 3), goes: true},
 		{name: "it may be synced without its COMMITs"},
 		{name: "it may have returned", readable: set(2, 3)},
 		{name: "it is complete", readable: set(0, 1, 2, 3), complete: true},
-		{name: "a silent member", absent: true},
+		{name: "a silent member", absent: true, current: true},
+		{name: "a power cut", current: true, goes: true},
+		{name: "a power cut after its COMMIT", current: true, complete: true, goes: true},
 	} {
 		c, v := newCluster(2, 2), full(2, set(0, 1, 2, 3))
 		c.write(full(1, v.W))
 		for _, n := range c.nodes {
-			if n.readable = x.readable.Has(n.pos); n.pos >= 2 {
+			if n.readable, n.current = x.readable.Has(n.pos), x.current; n.pos >= 2 {
 				n.put(v)
 			}
 		}

@@ -23,6 +23,7 @@ const (
 	trustsCopies   bug = "a copied floor counts as a TRIM"
 	syncsAlone     bug = "a resync makes only its own target flush"
 	dropsFolds     bug = "an unfinished fold is dropped while a holder is down"
+	anyHolder      bug = "a write with bad blocks is dropped if any holder lacks it"
 	asksNobody     bug = "a data target takes its first overlay by itself while the parity is away"
 )
 
@@ -38,6 +39,10 @@ func (s *state) view() (stripe.View, []rfs.TargetID) {
 		}
 	case dropsFolds:
 		view.HolderAway = false
+	case anyHolder:
+		for i := range view.Members {
+			view.Members[i].Current = view.Members[i].Holder
+		}
 	case waitEnds:
 		view.Informed = view.Quorate()
 	}

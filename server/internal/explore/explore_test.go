@@ -71,6 +71,24 @@ func TestWideChoiceOfFaults(t *testing.T) {
 	}
 }
 
+func TestWideBadBlocks(t *testing.T) {
+	if !*wide {
+		t.Skip("the part search-wide runs them")
+	}
+	small := bounds{2, 1, 0, []kind{overlay}, allKinds | badBlocks, 3}
+	anyHolder.wantFound(t, small)
+	for _, b := range []bounds{
+		small,
+		{1, 1, 1, []kind{overlay}, allKinds | badBlocks, 2},
+		{2, 1, 0, []kind{overlay, fold}, allKinds | badBlocks, 2},
+		{2, 1, 1, []kind{full}, allKinds | badBlocks, 1},
+		{2, 2, 0, []kind{full}, allKinds | badBlocks, 1},
+		{4, 2, 0, []kind{overlay}, allKinds | badBlocks, 1},
+	} {
+		b.explore(t, placement.Newest)
+	}
+}
+
 func TestNoTruncationIsLost(t *testing.T) {
 	for _, b := range []bounds{
 		{1, 1, 1, []kind{trim}, allKinds, 3},

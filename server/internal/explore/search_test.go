@@ -28,6 +28,8 @@ const (
 	allKinds = 1<<iota - 1
 	// strangeFloors gives all targets a copied floor above all versions, of a TRIM that never reached the slot.
 	strangeFloors = allKinds + 1
+	// badBlocks lets any repair fail for bad blocks, which counts as no fault.
+	badBlocks = strangeFloors << 1
 )
 
 // bounds are those of a search.

@@ -255,6 +255,11 @@ func (s state) resync(view stripe.View, ids []rfs.TargetID, next, healing visit)
 	if view.Sync = true; !view.Informed {
 		return
 	}
+	for v := 0; v < s.issued && s.kinds&badBlocks != 0 && sl.Leader() >= 0; v++ {
+		x := s
+		x.resolve(&view, ids, s.versions[v].ID)
+		next(x, "a resync meets bad blocks in version", v)
+	}
 	before := s.disks
 	settled := s.resolve(&view, ids)
 	if sl.Leader() < 0 && s.disks != before {
@@ -276,16 +281,19 @@ func (s state) resync(view stripe.View, ids []rfs.TargetID, next, healing visit)
 	}
 }
 
-// resolve carries out the actions of a Resolver, and reports whether the stripe is settled.
-func (s *state) resolve(view *stripe.View, ids []rfs.TargetID) bool {
+// resolve carries out the actions of a Resolver, and reports whether the stripe is settled. The bad versions cannot be read.
+func (s *state) resolve(view *stripe.View, ids []rfs.TargetID, bad ...stripe.ID) bool {
 	r, todo := stripe.NewResolver(view, s.versions[s.issued-1].Tag)
 	for ; todo[0].Do != stripe.Answer; todo = todo[1:] {
 		a := &todo[0]
 		target, e := number(ids[a.Member]), stripe.Event{Do: a.Do, Member: a.Member, OK: true}
-		if a.Do == stripe.Query {
+		switch {
+		case a.Do == stripe.Query:
 			e.Held = s.visible(target)
 			e.Trimmed, e.Copied = s.floors(target)
-		} else {
+		case a.Do == stripe.Repair && slices.Contains(bad, a.ID):
+			e.OK, e.Corrupt = false, a.ID
+		default:
 			v := slices.IndexFunc(s.versions, func(v stripe.Version) bool { return v.ID == a.ID })
 			s.disks[target].now[v] = [...]presence{stripe.Drop: missing, stripe.Repair: prepared, stripe.Commit: complete}[a.Do]
 		}

@@ -109,10 +109,12 @@ func (sl Slot) View() (v stripe.View, ids []rfs.TargetID) {
 	m := sl.Map
 	v.K, v.M = int(sl.Pool.Scheme.K), int(sl.Pool.Scheme.M)
 	v.Informed = len(m.Awaited(sl.Pool, sl.Slot)) == 0
+	behind := sl.behindInKeptEpochs()
 	for i, id := range sl.Members {
 		whole, in := m.Whole(sl.Slot, i), sl.IncomingAt(i)
 		if m.IsUp(id) {
 			x := stripe.Member{Pos: uint8(i), Readable: m.Readable(sl.Slot, i), Whole: whole, Holder: !sl.Stale.Has(uint8(i))}
+			x.Current = x.Holder && m.Has(placement.Version9) && !behind.Has(x.Pos)
 			v.Members = append(v.Members, x)
 			ids = append(ids, id)
 		}
@@ -126,6 +128,24 @@ func (sl Slot) View() (v stripe.View, ids []rfs.TargetID) {
 		}
 	}
 	return v, ids
+}
+
+// behindInKeptEpochs returns the members that may lack a write which k other positions have.
+func (sl Slot) behindInKeptEpochs() (behind rfs.ShardSet) {
+	for _, span := range sl.Past {
+		keepers := 0
+		for i := range sl.Members {
+			if !span.Behind.Has(uint8(i)) || span.Incoming.Has(uint8(i)) {
+				keepers++
+			}
+		}
+		for i := range sl.Members {
+			if keepers >= int(sl.Pool.Scheme.K) && span.Behind.Has(uint8(i)) {
+				behind.Add(uint8(i))
+			}
+		}
+	}
+	return behind
 }
 
 // AwaitsReportOf reports whether the target has to tell the metadata service that the slot's members are alive.
