@@ -113,7 +113,7 @@ func (f *Finding) holders(m *placement.Map) []rfs.TargetID {
 	for _, t := range m.Targets {
 		has := func(ref slotRef) bool {
 			_, sl := ref.find(m)
-			return slices.Contains(sl.Members, t.ID) || slices.Contains(sl.Incoming, t.ID)
+			return sl.Names(t.ID)
 		}
 		if m.IsUp(t.ID) && !slices.Contains(all, t.ID) && (f.slots == nil || slices.ContainsFunc(f.slots, has)) {
 			all = append(all, t.ID)
