@@ -42,7 +42,7 @@ func (j *Job) Repair(ctx context.Context, a stripe.Action, stored [][]stripe.Ver
 			}
 		}
 	}
-	return j.rebuild(ctx, a, stored)
+	return preferTransient(err, j.rebuild(ctx, a, stored))
 }
 
 // repairStored rebuilds a version that the member already stores. It does not read from the positions in except.
@@ -315,7 +315,7 @@ func (j *Job) readParts(ctx context.Context, tag rfs.Tag, w rfs.ShardSet, src ma
 			switch {
 			case errs[i] != nil:
 				skip.failed.Add(p)
-				failed, free = errs[i], append(free, bufs[i])
+				failed, free = preferTransient(failed, errs[i]), append(free, bufs[i])
 			case got[i] == 0 && off == 0:
 				skip.empty.Add(p)
 				free = append(free, bufs[i])
@@ -377,21 +377,31 @@ func (j *Job) repairOverlay(ctx context.Context, a stripe.Action, stored [][]str
 	if pos < k {
 		want = pos
 	}
-	var err error
+	var failed error
 	for _, h := range a.From {
 		if from := j.View.Members[h].Pos; from != pos && from < k {
 			continue
 		}
-		var o overlay
-		if o, err = j.readVersion(ctx, h, a.ID, want, stored); err == nil {
+		o, err := j.readVersion(ctx, h, a.ID, want, stored)
+		if err == nil {
 			defer o.buf.Release()
 			return j.sendRepair(ctx, a, o.n, o.buf, o.segs, o.crcs)
 		}
+		failed = preferTransient(failed, err)
 	}
 	if pos < k {
-		return cmp.Or(err, fmt.Errorf("no live target has the overlay %v of %v/%d: %w", a.ID.Tag, j.Inode, j.Stripe.Stripe, rfs.ErrUnavailable))
+		return cmp.Or(failed, fmt.Errorf("no live target has the overlay %v of %v/%d: %w", a.ID.Tag, j.Inode, j.Stripe.Stripe, rfs.ErrUnavailable))
 	}
-	return j.assembleOverlay(ctx, a, stored)
+	return preferTransient(failed, j.assembleOverlay(ctx, a, stored))
+}
+
+// preferTransient returns the result of the last source that was tried. It reports bad blocks only if no earlier source
+// has failed for another reason, because a leader may give the version up for them.
+func preferTransient(earlier, last error) error {
+	if earlier != nil && errors.Is(last, rfs.ErrCorrupt) {
+		return earlier
+	}
+	return last
 }
 
 // assembleOverlay builds a parity member's overlay by joining the segments that the data members store.

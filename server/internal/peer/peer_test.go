@@ -42,3 +42,20 @@ func TestLeaderAndView(t *testing.T) {
 		sl, _ = Find(m, sl.Pool.ID, 0)
 	}
 }
+
+// A restored map does not know which members have missed a synced write.
+func TestNoMemberIsCurrentAfterARestore(t *testing.T) {
+	sl := newSlot(t)
+	sl.Map.Version = placement.Version9
+	if v, _ := sl.View(); !v.Members[0].Current {
+		t.Errorf("a healthy slot has the view %+v", v)
+	}
+	m, err := placement.SetTargetState(placement.Recovered(sl.Map), placement.Up, sl.Members...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	sl, _ = Find(m, sl.Pool.ID, 0)
+	if v, _ := sl.View(); v.Members[0].Current {
+		t.Errorf("a restored slot has the view %+v", v)
+	}
+}

@@ -114,7 +114,7 @@ func (sl Slot) View() (v stripe.View, ids []rfs.TargetID) {
 		whole, in := m.Whole(sl.Slot, i), sl.IncomingAt(i)
 		if m.IsUp(id) {
 			x := stripe.Member{Pos: uint8(i), Readable: m.Readable(sl.Slot, i), Whole: whole, Holder: !sl.Stale.Has(uint8(i))}
-			x.Current = x.Holder && m.Has(placement.Version9) && !behind.Has(x.Pos)
+			x.Current = x.Holder && m.Has(placement.Version9) && !sl.Recovered && !behind.Has(x.Pos)
 			v.Members = append(v.Members, x)
 			ids = append(ids, id)
 		}
