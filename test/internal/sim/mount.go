@@ -175,7 +175,7 @@ func (d *countdown) pass(ctx context.Context, isPrepare bool, call func()) bool 
 		return true
 	}
 	if d.left.Add(-1) < 0 {
-		if d.answered.Load() == 0 {
+		if d.answered.Load() <= 0 { // below 0 if it was armed again during a call
 			d.host.Kill(false)
 		}
 		<-ctx.Done()
