@@ -141,6 +141,19 @@ func TestJanitorSettlesAfterARestart(t *testing.T) {
 	})
 }
 
+// The visits after the shorter of the two delays do not put the longer one off.
+func TestJanitorKeepsBothDelays(t *testing.T) {
+	for _, idle := range []time.Duration{time.Second, 9 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newTestCluster(t, "ec:2+2", 4, func(o *Options) { o.ResolveAfter, o.Fold.Idle = 3*time.Second, idle })
+			c.partial(one, seg(0, 0, 1), []byte{1}).prepare(0)
+			c.untilSettled(0, 1)
+			c.partial(one, seg(1, 0, 1), []byte{2}).send().commit()
+			c.until("the stripe is folded", func() bool { return c.member(2).s.Stats().Folds > 0 })
+		})
+	}
+}
+
 // While the only parity target is down, a data target leads. It folds the overlays of other shards, too, and also if
 // it has no part of the base.
 func TestOverlaysOfAllShardsAreFoldedWithoutParity(t *testing.T) {

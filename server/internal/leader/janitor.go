@@ -40,6 +40,7 @@ type item struct {
 	slot     rfs.SlotID
 	shard    uint8
 	last     time.Time // the time of the stripe's last PREPARE
+	visited  time.Time // the end of the last visit that left work
 	overlays int       // the stripe.Weight of the overlays since the janitor's last visit
 	due      bool      // visit the stripe in the next round, whatever its age
 }
@@ -132,7 +133,7 @@ func (j *Janitor) dueItems(quiet time.Duration, now time.Time) map[stripe.Stripe
 	defer j.mu.Unlock()
 	due := make(map[stripe.Stripe]item)
 	for s, x := range j.items {
-		if x.due || x.overlays > j.fold.Overlays || now.Sub(x.last) >= quiet {
+		if x.due || x.overlays > j.fold.Overlays || min(now.Sub(x.last), now.Sub(x.visited)) >= quiet {
 			due[s] = x
 		}
 	}
@@ -154,7 +155,7 @@ func (j *Janitor) finishItem(s stripe.Stripe, was item, done bool) {
 	}
 	x.due, x.overlays = false, x.overlays-was.overlays
 	if !done {
-		x.last = time.Now()
+		x.visited = time.Now()
 	}
 	j.items[s] = x
 }
