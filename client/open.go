@@ -225,7 +225,7 @@ func (fs *FS) endOpen(ctx context.Context, f *File) error {
 		spec, told = ino.attrs.beginReport(false)
 	} else if err = context.Cause(ctx); openMode(flags)&attr.OpenWrite != 0 {
 		// An empty report keeps the service from assuming that the last one was complete.
-		spec, told = new(attr.CommitSpec), func(attr.Attr) {}
+		spec, told = &attr.CommitSpec{Unsynced: ino.stripes().Unsynced()}, func(attr.Attr) {}
 	}
 	mode := openMode(flags)
 	ino.mu.Lock()

@@ -44,6 +44,11 @@ func (sy *syncer) sync(ctx context.Context, whole bool) error {
 	if err := sy.buffers.Flush(ctx); err != nil {
 		return err
 	}
+	if sy.stripes().HasLost() { // before checkLosses asks
+		if err := sy.attrs.commit(ctx); err != nil {
+			return err
+		}
+	}
 	told := make(chan error, 1)
 	// The metadata's disks and those of the targets need not wait for each other.
 	go func() { told <- sy.attrs.makeDurable(ctx) }()
@@ -60,7 +65,10 @@ func (sy *syncer) syncTouched(ctx context.Context, whole bool, hidden uint64) er
 	defer sy.turn.Release(1)
 	sy.mu.Lock()
 	o := sy.stripes()
-	_, mark := o.MarkUnsynced()
+	var mark uint64
+	if !o.HasLost() {
+		_, mark = o.MarkUnsynced()
+	}
 	touched, foreign := o.TakeTouched(), sy.syncs.Begin(!sy.grants.Cached(), whole)
 	sy.mu.Unlock()
 	var err error
@@ -79,6 +87,9 @@ func (sy *syncer) syncTouched(ctx context.Context, whole bool, hidden uint64) er
 		}
 	case whole && errors.Is(err, stripeio.ErrLost) && sy.checkLosses(ctx, true) == nil:
 		o.Covered(mark)
+	case errors.Is(err, stripeio.ErrLost) && sy.fs.tracksLosses():
+		sy.stripes().NoteLost()
+		foreign = true // the next fsync hears of it from the service
 	}
 	sy.mu.Lock()
 	defer sy.mu.Unlock()

@@ -22,6 +22,7 @@ type unsynced struct {
 	// Only a lost session leaves the rest.
 	heard      uint64    // filestate.Syncs.Heard
 	unreported rfs.Epoch // stripeio.Object.Unsynced
+	hasLost    bool      // stripeio.Object.HasLost
 	isHidden   bool      // a close has to sync the changes
 }
 
@@ -40,6 +41,7 @@ func (fs *FS) keepUnsynced(ino *inode) {
 	if fs.ctx.Err() != nil {
 		u.heard, u.isHidden = ino.syncs.Heard(), u.isHidden || ino.syncs.Hidden() > 0
 		u.unreported = cmp.Or(u.unreported, ino.stripes().Unsynced())
+		u.hasLost = u.hasLost || ino.stripes().HasLost()
 	}
 	if len(u.touched) > 0 || u.lost != nil || u.heard != 0 {
 		u.until = time.Now().Add(unsyncedFor)
@@ -56,12 +58,15 @@ func (fs *FS) restoreUnsynced(ino *inode, forWriter bool) {
 	ino.stripes().Touch(u.touched)
 	ino.buffers.Lost.Unsynced = cmp.Or(ino.buffers.Lost.Unsynced, u.lost)
 	if !forWriter {
-		fs.unsynced[ino.id] = unsynced{until: u.until, unreported: u.unreported, isHidden: u.isHidden}
+		fs.unsynced[ino.id] = unsynced{until: u.until, unreported: u.unreported, hasLost: u.hasLost, isHidden: u.isHidden}
 		return
 	}
 	delete(fs.unsynced, ino.id)
 	if ino.stripes().AddUnsynced(u.unreported); u.isHidden {
 		ino.syncs.CountHidden()
+	}
+	if u.hasLost {
+		ino.stripes().NoteLost()
 	}
 }
 

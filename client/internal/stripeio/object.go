@@ -55,7 +55,9 @@ func (ts *Targets) Object(id rfs.InodeID, l rfs.Layout) *Object {
 func (o *Object) Successor(id rfs.InodeID) *Object {
 	next := o.ts.Object(id, o.Layout).For(o.account)
 	next.File, next.touched = o.File, o.TakeTouched()
-	next.AddUnsynced(o.Unsynced())
+	if next.AddUnsynced(o.Unsynced()); o.HasLost() {
+		next.NoteLost()
+	}
 	next.WrittenBy(o.Writer())
 	return next
 }

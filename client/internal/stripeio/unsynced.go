@@ -14,6 +14,7 @@ type unsynced struct {
 	since rfs.Epoch // of all the writes
 	later rfs.Epoch // of those after the last mark
 	marks uint64
+	lost  bool // a sync has dropped some of them as lost, so only a report can cover them
 }
 
 func (u *unsynced) add(e rfs.Epoch) {
@@ -45,6 +46,21 @@ func (o *Object) AddUnsynced(since rfs.Epoch) {
 	}
 }
 
+// NoteLost records that a sync has failed with ErrLost, and that the metadata service was not told.
+func (o *Object) NoteLost() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.unsynced.lost = o.unsynced.since != 0
+	o.unsynced.marks++
+}
+
+// HasLost reports whether a report has yet to cover the writes of NoteLost.
+func (o *Object) HasLost() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.unsynced.lost
+}
+
 // MarkUnsynced is Unsynced at the start of a sync or a report. If that succeeds, the caller passes mark to Covered.
 func (o *Object) MarkUnsynced() (since rfs.Epoch, mark uint64) {
 	o.mu.Lock()
@@ -59,6 +75,6 @@ func (o *Object) Covered(mark uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if mark == o.unsynced.marks && mark != 0 {
-		o.unsynced.since = o.unsynced.later
+		o.unsynced.since, o.unsynced.lost = o.unsynced.later, false
 	}
 }

@@ -236,6 +236,9 @@ func (l lockedBacklog) pack(x *PackedFile, commit *metapb.Commit) (timesSet bool
 	m := l.q.made[x.Inode]
 	m.create.Open, m.create.Commit = 0, commit
 	for _, op := range m.later {
+		if since := op.GetCommit().GetUnsynced(); since != 0 { // targets may have lost writes since then
+			commit.Unsynced = min(commit.GetUnsynced(), since)
+		}
 		op.Commit = nil
 	}
 	if m.open, m.withheld = false, false; x.Spec.Place != nil {

@@ -74,6 +74,32 @@ func TestFsyncFailsForTheLostWritesOfAnotherClient(t *testing.T) {
 	}
 }
 
+// A close syncs the writes behind a hole. If that fails, the next sync finds none of them left, and succeeds.
+func TestFsyncFailsAfterACloseHasMetTheLoss(t *testing.T) {
+	for _, writerSyncs := range []bool{false, true} {
+		tell(t, func(s *story) {
+			a := s.actor("a")
+			f := a.open("f", client.OpenWrite)
+			s.flushAt(f, letters(cell), stripeSize)
+			s.must(f.Sync(s.ctx))
+			time.Sleep(untilFlushed)
+			_, err := f.WriteAt(s.ctx, letters(stripeSize), 3*stripeSize)
+			s.must(err)
+			time.Sleep(100 * time.Millisecond)
+			s.crashTargets()
+			if err := f.Flush(s.ctx); !errors.Is(err, rfs.ErrUnavailable) {
+				t.Errorf("the close of lost bytes: %v", err)
+			}
+			if !writerSyncs {
+				s.must(f.Close(s.ctx))
+				f = s.actor("b").open("f", client.OpenRead)
+			}
+			s.syncFailsOnce(f)
+			s.actor("later").sync("f")
+		})
+	}
+}
+
 // The client has forgotten its changes by the time that it syncs them.
 func TestSyncFilesFailsLongAfterALoss(t *testing.T) {
 	tell(t, func(s *story) {
