@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# usage: RIG_GUEST=6.1|6.12|arm64|64k scripts/rig/kernel.sh
-# Runs tests of the mount in a guest of the rig. RIG_RUN is a pattern for tests, like -run of `go test`. It takes root.
+# usage: RIG_GUEST=6.1|6.12|arm64|64k scripts/rig/kernel.sh mount|twin
+# Runs the mount's tests, or the twin without S3 and power cuts, in a guest of the rig. It takes root.
+# RIG_RUN and RIG_SKIP choose the mount's tests, like -run and -skip of `go test`. TWIN has flags for the twin.
 # On amd64 the mounts lack CAP_SYS_RESOURCE, as those of users do. They have the options in RFS_TEST_MOUNT.
 # Their shared cluster is not emulated: it runs beside the guest, in a network namespace that has nothing else.
 set -euo pipefail
@@ -8,19 +9,36 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=scripts/rig/common.sh
 . "$here/common.sh"
 
+# for_guest VERB ARGUMENT... compiles into $dir/guest.
+for_guest() { GOARCH=${arch/ppc64el/ppc64le} go "$1" -ldflags '-s -w' -o "$dir/guest/" "${@:2}"; }
+
 if [ "${1:-}" != --in-net ]; then
+	case ${1:-} in
+	mount) package=mount ;;
+	twin) package=test/internal/twin ;;
+	*) die "tests '${1:-}': want mount or twin" ;;
+	esac
 	cd "$here/../.."
 	export CGO_ENABLED=0
 	dir=$(mktemp -d "${TMPDIR:-/tmp}/rfs-rig-test.XXXXXX")
 	trap 'rm -rf "$dir"' EXIT
 	"$here/rig" -b qemu prepare
-	GOARCH=${arch/ppc64el/ppc64le} go test -vet=off -ldflags '-s -w' -c -o "$dir/mount.test" ./mount
+	for_guest test -vet=off -c "./$package"
+	[ "$1" != twin ] || for_guest build ./cmd/rfs
 	go build -ldflags '-s -w' -o "$dir/" ./cmd/rfs ./cmd/rfsd ./scripts/testsum cmd/test2json
 	cd "$dir"
-	unshare --net "$here/kernel.sh" --in-net | ./test2json -t -p rfs/mount | ./testsum
+	unshare --net "$here/kernel.sh" --in-net "$@" | ./test2json -t -p "rfs/$package" | ./testsum
 	exit
 fi
 
+if [ "$2" = twin ]; then # as in test/internal/twin/site.go
+	pool='--unit 256KiB --cell 64KiB' meta='session_lease = "10s"'
+	read -ra flags <<<"-test.run=TestTwin -bin /run -sites 1 -shrink 0 -without crowd ${TWIN:--seeds 2}" # a crowd takes minutes
+else
+	pool='' meta=''
+	flags=(-test.run="${RIG_RUN:-Map|Mmap|InAPage|TestPages[AO]|nPages|PageCache|Cached|Append|Records|NodesTrunc|NewAttr|Failed|KernelLearns|SetID}"
+		-test.skip="${RIG_SKIP:-}")
+fi
 ip link set lo up
 ip address add 10.0.2.2/32 dev lo # the guest's name for the host
 ./rfsd cluster key key >/dev/null
@@ -36,12 +54,13 @@ state_dir = "$PWD/state"
 socket = "$PWD/sock"
 [meta]
 dir = "$PWD/meta"
+$meta
 $(printf '[[storage.target]]\ndir = "%s"\ncapacity = "256MiB"\n' "$PWD"/t{1..3})
 END
 mkdir t{1..3}
 ./rfsd run --config rfsd.toml >log 2>&1 &
 trap 'kill -KILL $! && wait $! 2>/dev/null || true' EXIT
-for step in 'rfsd cluster init --config rfsd.toml' 'rfs --config client.toml pool create default ec:2+1 --slots 16'; do
+for step in 'rfsd cluster init --config rfsd.toml' "rfs --config client.toml pool create default ec:2+1 --slots 16 $pool"; do
 	until ./$step >said 2>&1; do
 		[ $SECONDS -lt 120 ] || die "$step: $(tail said log)"
 		sleep 0.2
@@ -49,8 +68,7 @@ for step in 'rfsd cluster init --config rfsd.toml' 'rfs --config client.toml poo
 done
 as=()
 [ "$arch" != amd64 ] || as=(setpriv --bounding-set -sys_resource)
-# The share has no cache, so the guest runs a copy of the program.
+# The share has no cache, so the guest runs copies of the programs.
 RFS_TEST_CLUSTER=$PWD/client.toml RIG_NET=1 TMPDIR=/dev/shm "$here/rig" -b qemu -m 4096 -w "$PWD" \
-	bash -c 'uname -rm >&2; cp mount.test /run; cd /run; exec "$@" 2>&1' - \
-	"${as[@]}" /run/mount.test -test.v=test2json -test.timeout=$((${RIG_TIMEOUT:-900} - 60))s \
-	-test.run="${RIG_RUN:-Map|Mmap|InAPage|TestPages[AO]|nPages|PageCache|Cached|Append|Records|NodesTrunc|NewAttr|Failed|KernelLearns|SetID}"
+	bash -c 'uname -rm >&2; cp guest/* /run; cd /run; exec "$@" 2>&1' - \
+	"${as[@]}" "/run/$2.test" -test.v=test2json -test.timeout=$((${RIG_TIMEOUT:-900} - 60))s "${flags[@]}"

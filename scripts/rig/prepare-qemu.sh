@@ -19,9 +19,10 @@ mkdir -p tree initrd/bin initrd/mods initrd/proc initrd/sys initrd/dev initrd/ne
 make_root() {
 	mkdir -p root/{proc,sys,dev,run,root}
 	use_guest_apt
-	apt-get -qq -y -d --no-install-recommends install bash dash coreutils util-linux mount hostname busybox-static >/dev/null
+	apt-get -qq -y -d --no-install-recommends install bash dash coreutils util-linux mount hostname busybox-static \
+		e2fsprogs findutils tar rsync >/dev/null
 	for deb in apt/archives/*.deb; do dpkg-deb -x "$deb" root; done
-	mkdir -p root/tmp && chmod 1777 root/tmp
+	mkdir -p root/{,var/}tmp && chmod 1777 root/{,var/}tmp
 	ln -s busybox root/bin/ip
 	busybox=root/bin/busybox
 }
@@ -37,7 +38,8 @@ pkg=$(apt-cache depends "$image" 2>/dev/null | awk '/Depends: linux-image-/ && !
 [ -n "$pkg" ] || die "no package $image: is this Debian 12 with its repositories?"
 # In load order: what a module needs stands before it. A kernel has some of them built in.
 mods="virtio_ring virtio virtio_pci_modern_dev virtio_pci_legacy_dev virtio_pci virtio_console
-netfs fscache 9pnet 9pnet_virtio 9p overlay fuse crc32_generic crc32c_generic libcrc32c failover net_failover dimlib virtio_net"
+netfs fscache 9pnet 9pnet_virtio 9p overlay fuse crc32_generic crc32c_generic libcrc32c failover net_failover dimlib virtio_net
+loop crc16 mbcache jbd2 ext4"
 [ "$guest" != 6.1 ] || mods+=" veth dummy sch_netem udp_tunnel ip6_udp_tunnel ib_core ib_uverbs configfs ib_cm iw_cm rdma_cm rdma_ucm rdma_rxe"
 unpack "$pkg" -C tree
 z=$(echo tree/boot/vmlinu*)

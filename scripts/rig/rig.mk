@@ -25,8 +25,9 @@ test-rdma: ## test RDMA on this machine's device, or else on soft-RoCE in a gues
 	@scripts/rig/deps.sh
 	scripts/rig/test.sh $(RDMA_PKG)
 
-test-kernels: ## the mount's tests in guests with other kernels: GUESTS='6.1 6.12 arm64 64k'; RIG_RUN=. for all tests, not only those of pages
-	status=0; for g in $(or $(GUESTS),6.1 6.12 arm64 64k); do RIG_GUEST=$$g scripts/rig/kernel.sh || status=1; done; exit $$status
+test-kernels: ## the mount's tests and the twin in guests with other kernels: GUESTS='6.1 6.12 arm64 64k'; ONLY=mount or twin; RIG_RUN=. for all tests, not only those of pages; TWIN='-seed 4' for other scripts
+	status=0; for g in $(or $(GUESTS),6.1 6.12 arm64 64k); do for tests in $(or $(ONLY),mount twin); do \
+		RIG_GUEST=$$g TWIN='$(TWIN)' scripts/rig/kernel.sh $$tests || status=1; done; done; exit $$status
 
 rig-shell: ## open a shell on a machine with a soft-RoCE device
 	scripts/rig/rig shell

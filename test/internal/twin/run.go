@@ -78,7 +78,7 @@ const newMount, firstGateway = mounts, mounts + 1
 // Run runs a script. If rfs misbehaved, the error wraps a *Difference.
 func (s *Site) Run(script Script) (Mechanisms, error) {
 	s.serial++
-	if err := os.Truncate(s.path("log"), 0); err != nil {
+	if err := os.WriteFile(s.path("log"), nil, 0o600); err != nil {
 		return nil, err
 	}
 	r := &run{site: s, name: fmt.Sprint("run", s.serial), ids: ids(s.serial * 10000), programs: map[programKey]*program{}, used: Mechanisms{}, kept: map[int]tree{}, mounts: map[int]*mount{},

@@ -48,6 +48,13 @@ type Site struct {
 // ErrNoDisk says that the machine does not let the twin mount an image.
 var ErrNoDisk = errors.New("the twin needs root, mkfs.ext4 and loop devices")
 
+// outsideCluster is the client's configuration of a new cluster, which one site then uses instead of its own. A guest
+// of the rig has one, so that its servers are not emulated.
+var outsideCluster = os.Getenv("RFS_TEST_CLUSTER")
+
+// errNoSwitch says that a script cannot run on the outside cluster.
+var errNoSwitch = errors.New("the twin cannot cut the power of the cluster in RFS_TEST_CLUSTER")
+
 // guardScript waits until the process that created the site exits for any reason, and then removes the site.
 const guardScript = `cat; for m in "$0"/mnt/* "$0"/disk "$0"/local; do umount -clf "$m"; done; rm -rf --one-file-system "$0"`
 
@@ -80,18 +87,26 @@ func (s *Site) create() error {
 	s.hasCache = s.command(s.bin+"/rfs", "cache", "status", "--help") == nil
 	_, err := os.Stat(s.bin + "/rfs-s3")
 	s.hasS3 = err == nil
-	for _, name := range []string{"disk", "local"} { // ea_inode allows attributes of 64 KiB
-		if err := errors.Join(s.command("mkfs.ext4", "-q", "-b", "4096", "-O", "ea_inode", s.path(name+".img"), "2G"), s.mountImage(name)); err != nil {
-			return fmt.Errorf("%w: %w", ErrNoDisk, err)
-		}
+	if err := s.makeImage("local"); err != nil {
+		return err
 	}
 	if err := errors.Join(os.Mkdir(s.path("local/"+spare), 0), os.Chmod(s.path("local/"+spare), 0o777)); err != nil {
+		return err
+	}
+	if outsideCluster != "" {
+		return os.Symlink(outsideCluster, s.path("client.toml"))
+	}
+	return s.startCluster()
+}
+
+func (s *Site) startCluster() error {
+	if err := s.makeImage("disk"); err != nil {
 		return err
 	}
 	if err := errors.Join(s.configure(), s.command(s.bin+"/rfsd", "cluster", "key", s.path("key")), s.startDaemon()); err != nil {
 		return err
 	}
-	err = until("the cluster is made", func() error { return s.command(s.bin+"/rfsd", "cluster", "init", "--config", s.path("rfsd.toml")) })
+	err := until("the cluster is made", func() error { return s.command(s.bin+"/rfsd", "cluster", "init", "--config", s.path("rfsd.toml")) })
 	if err != nil {
 		return err
 	}
@@ -151,6 +166,15 @@ func (s *Site) startDaemon() (err error) {
 	return err
 }
 
+// makeImage mounts a new ext4. Its feature ea_inode allows attributes of 64 KiB.
+func (s *Site) makeImage(name string) error {
+	err := errors.Join(s.command("mkfs.ext4", "-q", "-b", "4096", "-O", "ea_inode", s.path(name+".img"), "2G"), s.mountImage(name))
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrNoDisk, err)
+	}
+	return nil
+}
+
 func (s *Site) mountImage(name string) error {
 	return s.command("mount", "-o", "X-mount.mkdir,loop,noinit_itable,discard", s.path(name+".img"), s.path(name))
 }
@@ -158,6 +182,9 @@ func (s *Site) mountImage(name string) error {
 // cutPower simulates a power failure of the daemon and of the mounts in failing. It stops them at the same moment,
 // discards what the disk has not flushed, and restarts the daemon.
 func (s *Site) cutPower(failing []*mount) error {
+	if s.daemon == nil {
+		return errNoSwitch
+	}
 	for _, m := range failing {
 		m.signal(unix.SIGSTOP)
 	}

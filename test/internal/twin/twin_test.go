@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -22,6 +23,7 @@ var (
 	seedFlag   = flag.Int("seed", -1, "run this seed; with -seeds, begin with it")
 	seedsFlag  = flag.Int("seeds", 0, "run so many seeds, instead of the fixed ones")
 	kindFlag   = flag.String("kind", "", "generate only scripts of this kind")
+	omitFlag   = flag.String("without", "", "leave the steps with this call out of generated scripts")
 	scriptFlag = flag.String("script", "", "run the scripts in the files that match this pattern")
 	binFlag    = flag.String("bin", os.Getenv("RFS_TEST_BIN"), "directory with rfs, rfsd and perhaps rfs-s3 (default: build them with invariants)")
 	sitesFlag  = flag.Int("sites", min(3*runtime.GOMAXPROCS(0), 8), "run so many scripts at once, each on a cluster of its own")
@@ -62,6 +64,9 @@ func TestTwin(t *testing.T) {
 
 func try(t *testing.T, site *Site, script Script) Mechanisms {
 	used, err := site.Run(script)
+	if errors.Is(err, errNoSwitch) {
+		t.Skip(errNoSwitch)
+	}
 	t.Logf("%d steps; came into play: %v", len(script.Steps), used)
 	if err != nil {
 		t.Errorf("%v\n%s", err, site.KeepLogs(t.Name()))
@@ -96,6 +101,7 @@ func chosenScripts(t *testing.T) (scripts []namedScript) {
 	for _, seed := range seeds {
 		s, err := Generate(uint64(seed), *kindFlag)
 		mounttest.Check(t, err)
+		s.Steps = slices.DeleteFunc(s.Steps, func(s Step) bool { return s.Call == *omitFlag })
 		scripts = append(scripts, namedScript{fmt.Sprintf("seed=%d,%s", seed, s.Kind), s})
 	}
 	for _, file := range files {
