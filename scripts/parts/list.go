@@ -32,7 +32,8 @@ func all() []part {
 	const sim = "make sim RELEASES=0 "
 	const allButSlow = "PKG='quick serial s3 counts'"
 	const upgrades = `PKG='./test/internal/cluster -count 1 -run "Upgrade|Stay"'`
-	const mappings = "RIG_RUN='TestMmap|Mapped|WrittenPages|CachedReadsFollow|AppendsOfManyParts'"
+	const mappings = "RIG_RUN='TestMmap|Mapped|WrittenPages|CachedReadsFollow|AppendsOfManyParts' " +
+		"RIG_SKIP='(ChangesBesideMappedStores|AMappedEnd)/='" // on 6.1 their default options use the page cache, too
 	return slices.Concat(
 		[]part{
 			{name: "gate-lint", command: "make -k lint api"},
