@@ -33,9 +33,10 @@ fi
 
 if [ "$2" = twin ]; then # as in test/internal/twin/site.go
 	pool='--unit 256KiB --cell 64KiB' meta='session_lease = "10s"'
+	disk='mkfs.ext4 -q /dev/shm/disk 64M >/dev/null; mount /dev/shm/disk /var/tmp; chmod 1777 /var/tmp;' # for O_DIRECT
 	read -ra flags <<<"-test.run=TestTwin -bin /run -sites 1 -shrink 0 -without crowd ${TWIN:--seeds 2}" # a crowd takes minutes
 else
-	pool='' meta=''
+	pool='' meta='' disk=''
 	flags=(-test.run="${RIG_RUN:-Map|Mmap|InAPage|TestPages[AO]|nPages|PageCache|Cached|Append|Records|NodesTrunc|NewAttr|Failed|KernelLearns|SetID}"
 		-test.skip="${RIG_SKIP:-}")
 fi
@@ -70,5 +71,5 @@ as=()
 [ "$arch" != amd64 ] || as=(setpriv --bounding-set -sys_resource)
 # The share has no cache, so the guest runs copies of the programs.
 RFS_TEST_CLUSTER=$PWD/client.toml RIG_NET=1 TMPDIR=/dev/shm "$here/rig" -b qemu -m 4096 -w "$PWD" \
-	bash -c 'uname -rm >&2; cp guest/* /run; cd /run; exec "$@" 2>&1' - \
+	bash -ec "$disk"'uname -rm >&2; cp guest/* /run; cd /run; exec "$@" 2>&1' - \
 	"${as[@]}" "/run/$2.test" -test.v=test2json -test.timeout=$((${RIG_TIMEOUT:-900} - 60))s "${flags[@]}"
