@@ -20,10 +20,11 @@ make_root() {
 	mkdir -p root/{proc,sys,dev,run,root}
 	use_guest_apt
 	apt-get -qq -y -d --no-install-recommends install bash dash coreutils util-linux mount hostname busybox-static \
-		e2fsprogs findutils tar rsync >/dev/null
+		e2fsprogs findutils grep mawk tar rsync >/dev/null
 	for deb in apt/archives/*.deb; do dpkg-deb -x "$deb" root; done
 	mkdir -p root/{,var/}tmp && chmod 1777 root/{,var/}tmp
 	ln -s busybox root/bin/ip
+	ln -s mawk root/usr/bin/awk
 	busybox=root/bin/busybox
 }
 
