@@ -151,6 +151,7 @@ func (fs *fileSystem) beforeDirectRead(f *file, off int64, n int) {
 func writeBuffered(c *call, f *file, in *fuse.WriteIn, data []byte) (int, error) {
 	fs, off := c.fs, int64(in.Offset)
 	f.kept.notePages()
+	fs.pins.Buffered(f.Inode(), off, len(data))
 	x := bufferedFile{f.Inode(), in.Flags&unix.O_APPEND != 0, &f.kept.read, func() bool { return f.Shared() || fs.pages.hasReads(f.Inode()) }}
 	n, err := fs.pages.writeBuffered(c, off, data, x, func() (int, error) { return write(c, f, in, data) })
 	if n == len(data) {

@@ -46,7 +46,8 @@ func (f *file) learnShare(tid uint32) {
 
 func (p *pins) start(fs *fileSystem, dev *device) {
 	shelves := watchedBytes / pinned.ShelfSize
-	if writesCopies() && !fs.pages.buffered.on { // a buffered write creates pages without a READ
+	// Most READs of a buffered handle come from read(2), whose read-ahead a splice of ownFiles would disturb.
+	if writesCopies() && (!fs.pages.buffered.on || dev.retriever.fits) {
 		p.spares = shelves
 	}
 	if os.Geteuid() != 0 { // an unprivileged user's pipes are limited to 64 MiB in total
@@ -101,7 +102,7 @@ func (p *pins) beforeFill(ctx context.Context, ino rfs.InodeID, off int64, n int
 // pages be retrieved, it takes the spare references now. Later it could get the unfilled pages of the next READ
 // instead.
 func (p *pins) beforeStores(ctx context.Context, f *file, off int64, n int) {
-	if p.spares == 0 {
+	if p.spares == 0 || f.buffers() { // if this READ fails, a buffered write could find an unfilled spare
 		return
 	}
 	if p.own.use(ctx, f, recallWait/2); p.mayGetUnfilled() {

@@ -13,7 +13,8 @@ import (
 // The page is neither copied nor compared unless a WRITE needs it.
 //
 // A spare is always the page from which the next WRITE of its offset was copied. A new page needs a READ, which ends
-// the spare, and the kernel sends that READ only after the old page's WRITEs are answered.
+// the spare, and the kernel sends that READ only after the old page's WRITEs are answered. Only a buffered write makes
+// a page without a READ (see Buffered).
 type spares struct {
 	shelves []*shelf // the oldest first
 	at      map[pageKey]spare
@@ -128,6 +129,27 @@ func (w *Watch) sweepSpares(isOver func(*shelf) bool) {
 	w.spares.sweep(isOver)
 }
 
+// Buffered ends the spares of a buffered write, which may have made new pages. It is called before BeforeChange.
+// If a mapping's WRITE of such a page has come first and got the old spare, BeforeChange rescues the spare's bytes, and
+// the write then covers them all.
+func (w *Watch) Buffered(ino rfs.InodeID, off int64, n int) {
+	if w.cfg.Spares == 0 {
+		return
+	}
+	w.endSpares(ino, off, n)
+	f := w.find(ino)
+	if f == nil {
+		return
+	}
+	w.adding.Lock() // a WRITE may have taken a spare just now
+	defer w.adding.Unlock()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, p := range f.within(off, off+int64(n)) {
+		p.buffered = true
+	}
+}
+
 // endSpares forgets the spares that overlap [off, off+n).
 func (w *Watch) endSpares(ino rfs.InodeID, off int64, n int) {
 	if !w.spared.Load() {
@@ -165,7 +187,7 @@ func (w *Watch) useSpares(f *file, off int64, n int, to *Pipe) (int, error) {
 // spareOf returns the spare of an offset. A page that is still watched because of an earlier WRITE can serve as the
 // spare. mu is held.
 func (w *Watch) spareOf(f *file, off int64) spare {
-	if p := f.newest(off); w.cfg.Spares > 0 && p != nil && p.sure && !p.replaced && (p.clearedTo == 0 || p.clearedFrom >= len(p.was)) {
+	if p := f.newest(off); w.cfg.Spares > 0 && p != nil && p.sure && !p.replaced && !p.buffered && (p.clearedTo == 0 || p.clearedFrom >= len(p.was)) {
 		return spare{p.shelf, p.pos, len(p.was)}
 	}
 	return w.spares.at[pageKey{f.ino, off}]

@@ -21,8 +21,13 @@ func TestWriteOfDroppedPages(t *testing.T) {
 		"written before":   {func(r *rig) { r.writeBack(0, 3*pageSize) }, true},
 		"read again":       {func(r *rig) { keep(r); readAgain(r) }, false},
 		"cleared":          {func(r *rig) { keep(r); r.Clears(ino, int64(pageSize)+1, 1<<40) }, false},
-		"expired":          {func(r *rig) { keep(r); pass(time.Minute) }, false},
-		"pushed out":       {func(r *rig) { r.KeepSpares(ino, 0, 3*ShelfSize, 0, r.cfg.Retrieve) }, false},
+		"buffered write":   {func(r *rig) { keep(r); r.Buffered(ino, int64(pageSize), pageSize) }, false},
+		"written, then a buffered write": {func(r *rig) {
+			r.writeBack(0, 3*pageSize)
+			r.Buffered(ino, int64(pageSize), pageSize)
+		}, false},
+		"expired":    {func(r *rig) { keep(r); pass(time.Minute) }, false},
+		"pushed out": {func(r *rig) { r.KeepSpares(ino, 0, 3*ShelfSize, 0, r.cfg.Retrieve) }, false},
 		"small job": {func(r *rig) {
 			r.KeepSpares(ino, 0, 2*ShelfSize-pageSize, ShelfSize, r.cfg.Retrieve)
 			r.KeepSpares(ino, 3*ShelfSize, 1, ShelfSize, r.cfg.Retrieve)

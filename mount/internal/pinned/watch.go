@@ -32,7 +32,7 @@ type Config struct {
 	Wrote func(ino rfs.InodeID, off int64, data []byte)
 	// Shelves limits the number of shelves. Each holds ShelfSize bytes of pages, a copy of them, and two descriptors.
 	Shelves int
-	// Spares is how many more shelves KeepSpares may fill. It must be 0 if the kernel can get a page without a READ.
+	// Spares is how many more shelves KeepSpares may fill.
 	Spares int
 	// LargeFolios says that the kernel may cache several pages as one, which it cannot read one by one.
 	LargeFolios bool
@@ -77,6 +77,7 @@ type page struct {
 	sure     bool // it is surely the page of its WRITE (see Trust)
 	loose    bool // the kernel may have dropped it
 	replaced bool // the kernel has dropped it, and has read the offset into another page
+	buffered bool // a buffered write may have put another page at its offset
 	buried   bool // its offset has had maxCopies newer pages
 	refused  bool // a read-ahead over it was refused, and no READ has followed
 	// The kernel may have zeroed the bytes [clearedFrom, clearedTo) itself, so zeros there are not late bytes.
