@@ -6,7 +6,7 @@
 //	         conn.Read  <-- with its arrival time <- conn.Write
 //
 // A goroutine that waits for the network waits on channels and timers only, so a bubble's time passes meanwhile.
-// Kill, Cut and Reset are the faults.
+// Kill, Cut, Reset, Throttle and Narrow are the faults.
 package simnet
 
 import (
@@ -38,6 +38,7 @@ type Network struct {
 	rng     *rand.Rand // nil: the network is steady
 	hosts   map[string]*Host
 	cuts    map[[2]string]time.Time // when the partition between two hosts ends
+	links   map[string]*link        // of the hosts whose links have a fault
 	streams []*stream               // the open ones
 	log     hash.Hash64             // digest of each write: its length, where it goes and when it arrives
 }
@@ -55,7 +56,7 @@ const Latency = 50 * time.Microsecond
 // Steady returns a network on which each write takes Latency. In a bubble, a shorter chain of messages always ends
 // before a longer one.
 func Steady() *Network {
-	n := &Network{hosts: map[string]*Host{}, cuts: map[[2]string]time.Time{}, log: fnv.New64a()}
+	n := &Network{hosts: map[string]*Host{}, cuts: map[[2]string]time.Time{}, links: map[string]*link{}, log: fnv.New64a()}
 	n.anybody = &Host{n: n, Name: "anybody", Life: context.Background()}
 	return n
 }
@@ -306,6 +307,7 @@ func (s *stream) write(b []byte) (int, error) {
 	if at := s.n.delay(s.from.Name, s.to.Name); at.After(s.last) {
 		s.last = at
 	}
+	s.passLinks(len(b))
 	if s.n.rng != nil {
 		fmt.Fprintln(s.n.log, s.last.UnixNano(), s.from.Name, s.to.Name, len(b))
 	}
