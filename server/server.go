@@ -291,7 +291,8 @@ func (s *Server) ServeRPC(ctx context.Context, r transport.Request) {
 		metrics.Observe(metrics.Server, q.op.String(), t.label, q.status.String(), start, q.bytes)
 		t.traffic.observe(q, start)
 	}()
-	if why := t.outOfService(time.Now()); why != "" {
+	// The metadata leader probes a target that it has set aside.
+	if why := t.outOfService(time.Now()); why != "" && (q.op != wire.OpProbe || t.failed.Load() != nil) {
 		q.fail(wire.StatusUnavailable, errors.New(why))
 		return
 	}

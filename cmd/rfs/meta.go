@@ -17,7 +17,8 @@ import (
 
 func newMeta(o *options) *cobra.Command {
 	c := &cobra.Command{Use: "meta", Short: "List, add, remove and back up metadata replicas and groups", Example: "  rfs meta members\n  rfs meta add node4:7440\n  rfs meta backup /backup/rfs-meta"}
-	c.AddCommand(newMetaMembers(o), newMetaAdd(o), newMetaRemove(o), newMetaGroup(o), newMetaBackup(o), newMetaResetClock(o))
+	c.AddCommand(newMetaMembers(o), newMetaAdd(o), newMetaRemove(o), newMetaLead(o), newMetaGroup(o))
+	c.AddCommand(newMetaBackup(o), newMetaResetClock(o))
 	return c
 }
 
@@ -78,6 +79,23 @@ The command fails if fewer than a majority of the other replicas answer, because
 			return confirm(c, meta.RemoveMember(ctx, id), "replica %d of metadata group %d is removed", id, group)
 		}
 		return confirm(c, meta.RemoveMember(ctx, id), "metadata replica %d is removed", id)
+	})
+}
+
+func newMetaLead(o *options) *cobra.Command {
+	return o.inGroup(&cobra.Command{
+		Use:   "lead HOST:PORT",
+		Short: "Make a metadata replica the leader",
+		Long: `Have the leader hand over to the replica at HOST:PORT, for example before work on the leader's host.
+Sessions and locks stay. A further group returns to its usual leader after an hour.`,
+		Example: "  rfs meta lead node2:7440\n  rfs meta lead --group 2 node4:7440",
+		Args:    cli.Args(cobra.ExactArgs(1)),
+	}, func(ctx context.Context, c *cobra.Command, meta *session.Client, _ uint32, args []string) error {
+		addr, err := hostArg(c, args[0])
+		if err != nil {
+			return err
+		}
+		return confirm(c, meta.MoveLeader(ctx, addr), "the metadata replica at %s leads", args[0])
 	})
 }
 

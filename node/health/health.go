@@ -115,7 +115,7 @@ var checks = []func(*Picture) []Problem{
 	leaderless, replicas, groups, lostGroups, clocks, ownDaemon,
 	failedTargets, ofMap(downTargets), ofMap(syncingTargets), ofMap(fullTargets), ofMap(cutNodes),
 	ofMap(pools), damagedFiles, rebuild, ofMap(endingMaintenance), clients, endingJobs, fullQuotas,
-	ofMap(scrubs), upgrade,
+	ofMap(lags), ofMap(scrubs), upgrade,
 }
 
 // ofMap wraps a check that needs the cluster map. Without a map it finds nothing.

@@ -79,14 +79,14 @@ func replicas(p *Picture) (out []Problem) {
 			if j < len(r.Faults) && r.Faults[j] == attr.FaultRemoved && (p.group != 0 || p.hostsGroups(r)) {
 				continue // the daemon is still needed, or deletes this store by itself
 			}
-			x.Severity, x.Text = Warning, fmt.Sprintf("metadata replica %s: %s", r.Addr.Address, wrong)
+			x.Severity, x.Stops, x.Text = Warning, true, fmt.Sprintf("metadata replica %s: %s", r.Addr.Address, wrong)
 			x.Name, x.Remedy, x.Command = "replica_fault", "see the log of its node", on(hostOf(r), "journalctl -u rfsd -n 50")
 			if j < len(r.Faults) {
 				p.mend(&x, r, r.Faults[j])
 			}
 			out = append(out, x)
 		}
-		out = append(out, p.followers(r)...)
+		out = slices.Concat(out, p.followers(r), p.slowReplica(r))
 	}
 	return out
 }
@@ -111,6 +111,10 @@ func (p *Picture) mend(x *Problem, r *attr.ReplicaStatus, f attr.Fault) {
 		x.Severity, x.Remedy = Critical, "keep all stores, and choose one as the runbook of the metadata service says"
 	case attr.FaultClock:
 		x.Remedy, x.Command = "correct the clock of the client, then reset the clock of truncations", "rfs meta reset-clock"
+	case attr.FaultUnreachable:
+		x.Remedy, x.Stops = "repair the network between them, choose a leader with `rfs meta lead`, or drain these hosts", false
+	case attr.FaultGaveWay:
+		x.Severity, x.Remedy, x.Stops = Info, "check the network between them", false
 	case attr.FaultSpace:
 		x.Remedy, x.Command = "see what fills the disk", on(hostOf(r), "df -h")
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/observe/lag"
 	"rfs/placement"
 )
 
@@ -22,6 +23,8 @@ func awaitIndex() (remedy, command string) {
 
 // getsIndex reports whether a target is down because its index is being rebuilt.
 func (p *Picture) getsIndex(id rfs.TargetID) bool { return strings.Contains(p.told(id), NewIndex) }
+
+func (p *Picture) isSetAside(id rfs.TargetID) bool { return strings.Contains(p.told(id), lag.SetAside) }
 
 // told returns why a target is down, as reported by its daemon, or "".
 func (p *Picture) told(id rfs.TargetID) string {
@@ -85,7 +88,7 @@ func downTargets(p *Picture) (out []Problem) {
 					Text:   fmt.Sprintf("target %s is declared lost, and may have the last copy of lost bytes", p.names[t.ID]),
 					Remedy: "keep its disk until you accept the loss; if it starts again, restore them", Command: "rfs fsck --repair",
 				})
-			case p.positions[t.ID] == 0 && len(p.Map.Pools) > 0:
+			case p.positions[t.ID] == 0 && len(p.Map.Pools) > 0 && !p.isSetAside(t.ID):
 				out = append(out, Problem{Severity: Info, Name: "target_empty", Subject: p.names[t.ID], Node: n, Stops: true, Since: downSince(t),
 					Text:   fmt.Sprintf("target %s is down and holds no data any more", p.names[t.ID]),
 					Remedy: "start it again, or replace its disk and remove the target", Command: "rfs target rm " + Quote(p.names[t.ID])})
@@ -116,6 +119,8 @@ func (p *Picture) downTarget(t *placement.Target) Problem {
 	switch {
 	case p.getsIndex(t.ID):
 		x.Remedy, x.Command = awaitIndex()
+	case p.isSetAside(t.ID):
+		x.Remedy, x.Command = "repair that; the target then returns by itself", on(node, "rfs doctor")
 	case p.runs(t.Node):
 		x.Remedy, x.Command = "see the log of its node", on(node, "journalctl -u rfsd -n 50")
 	}

@@ -139,6 +139,10 @@ type ReplicaStatus struct {
 	Ways []Way `json:"-"`
 	// Waits and TargetWaits are like TargetReport.Waits: for this replica, and on the leader for all targets.
 	Waits, TargetWaits []byte `json:"-"`
+	// Lags are the slow links and disks that the leader knows of, for package health.
+	Lags []byte `json:"-"`
+	// Flushes says how long the last syncs of its log took, in ns. Older releases send none.
+	Flushes []int64 `json:"-"`
 }
 
 // HoldUp is a client that has not given back files or directories that other clients wait for.
@@ -161,6 +165,9 @@ const (
 	FaultDiverged Fault = "diverged"   // its log or state differs from the others'
 	FaultClock    Fault = "clock"      // the clock of truncations runs ahead
 	FaultSpace    Fault = "disk_space" // the disk of meta.dir is nearly full
+
+	FaultUnreachable Fault = "unreachable" // it leads, and some hosts reach only its followers
+	FaultGaveWay     Fault = "gave_way"    // it has lately handed the leadership over for that reason
 )
 
 // TakesPart reports whether the replica has answered, and is a working member of its group.

@@ -164,7 +164,7 @@ func ReplicaFromPB(p *metapb.ReplicaStatus) ReplicaStatus {
 		Members: MembersFromPB(p.GetMembers()), MapEpoch: rfs.Epoch(p.GetMapEpoch()), Sessions: p.GetSessions(),
 		Inodes: p.GetInodes(), PurgeQueue: p.GetPurgeQueue(), Made: p.GetMade(), Wrong: p.GetWrong(),
 		Rebuild: RebuildFromPB(p.GetRebuild()), Balance: BalanceFromPB(p.GetBalance()),
-		Waits: p.GetWaits(), TargetWaits: p.GetTargetWaits(), Load: p.GetLoad(),
+		Waits: p.GetWaits(), TargetWaits: p.GetTargetWaits(), Load: p.GetLoad(), Lags: p.GetLags(), Flushes: p.GetFlushes(),
 	}
 	for _, f := range p.GetFaults() {
 		s.Faults = append(s.Faults, Fault(f))

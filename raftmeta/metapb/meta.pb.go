@@ -8038,6 +8038,7 @@ type ReportTarget struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Target        []byte                 `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
 	Detail        string                 `protobuf:"bytes,2,opt,name=detail,proto3" json:"detail,omitempty"`
+	Lags          []byte                 `protobuf:"bytes,3,opt,name=lags,proto3" json:"lags,omitempty"` // instead, as JSON: Reports of internal/observe/lag
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8084,6 +8085,13 @@ func (x *ReportTarget) GetDetail() string {
 		return x.Detail
 	}
 	return ""
+}
+
+func (x *ReportTarget) GetLags() []byte {
+	if x != nil {
+		return x.Lags
+	}
+	return nil
 }
 
 type Response struct {
@@ -10953,9 +10961,12 @@ func (x *Backup) GetOneGroup() bool {
 	return false
 }
 
+// Transfer asks the leader to hand over to a replica. With id 0, the replica that gets it asks for itself.
 type Transfer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Stranded      [][]byte               `protobuf:"bytes,2,rep,name=stranded,proto3" json:"stranded,omitempty"`   // if there are any: only if one of these hosts has not reached the leader
+	Since         []int64                `protobuf:"varint,3,rep,packed,name=since,proto3" json:"since,omitempty"` // for each: in so many ns
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10995,6 +11006,20 @@ func (x *Transfer) GetId() uint64 {
 		return x.Id
 	}
 	return 0
+}
+
+func (x *Transfer) GetStranded() [][]byte {
+	if x != nil {
+		return x.Stranded
+	}
+	return nil
+}
+
+func (x *Transfer) GetSince() []int64 {
+	if x != nil {
+		return x.Since
+	}
+	return nil
 }
 
 // Upgrade raises the cluster's version to what all that take part understand.
@@ -11269,6 +11294,8 @@ type ReplicaStatus struct {
 	Borders        []*Borders             `protobuf:"bytes,45,rep,name=borders,proto3" json:"borders,omitempty"`                            // one for each of Status.borders_into
 	Scrub          []byte                 `protobuf:"bytes,46,opt,name=scrub,proto3" json:"scrub,omitempty"`                                // what the replica has found in its own state, for the other replicas
 	Census         *Census                `protobuf:"bytes,50,opt,name=census,proto3" json:"census,omitempty"`                              // on the leader; since version 9
+	Lags           []byte                 `protobuf:"bytes,55,opt,name=lags,proto3" json:"lags,omitempty"`                                  // on the leader, as JSON: Findings of internal/observe/lag
+	Flushes        []int64                `protobuf:"varint,56,rep,packed,name=flushes,proto3" json:"flushes,omitempty"`                    // how long the last syncs of its log took, in ns
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -11551,6 +11578,20 @@ func (x *ReplicaStatus) GetScrub() []byte {
 func (x *ReplicaStatus) GetCensus() *Census {
 	if x != nil {
 		return x.Census
+	}
+	return nil
+}
+
+func (x *ReplicaStatus) GetLags() []byte {
+	if x != nil {
+		return x.Lags
+	}
+	return nil
+}
+
+func (x *ReplicaStatus) GetFlushes() []int64 {
+	if x != nil {
+		return x.Flushes
 	}
 	return nil
 }
@@ -12653,10 +12694,11 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05waits\x18\b \x01(\fR\x05waits\x12\x12\n" +
 	"\x04pace\x18\t \x01(\rR\x04pace\x12\x14\n" +
 	"\x05proof\x18\n" +
-	" \x01(\fR\x05proof\">\n" +
+	" \x01(\fR\x05proof\"R\n" +
 	"\fReportTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x16\n" +
-	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xc1\x12\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x12\n" +
+	"\x04lags\x18\x03 \x01(\fR\x04lags\"\xc1\x12\n" +
 	"\bResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\rR\x06status\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x18\n" +
@@ -12923,9 +12965,11 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x18\n" +
 	"\areplica\x18\x03 \x01(\x04R\areplica\x12\x1b\n" +
-	"\tone_group\x18\b \x01(\bR\boneGroup\"\x1a\n" +
+	"\tone_group\x18\b \x01(\bR\boneGroup\"L\n" +
 	"\bTransfer\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x04R\x02id\"\x1f\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1a\n" +
+	"\bstranded\x18\x02 \x03(\fR\bstranded\x12\x14\n" +
+	"\x05since\x18\x03 \x03(\x03R\x05since\"\x1f\n" +
 	"\aUpgrade\x12\x14\n" +
 	"\x05force\x18\x01 \x01(\bR\x05force\"q\n" +
 	"\bVersions\x12\x18\n" +
@@ -12940,7 +12984,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12$\n" +
 	"\x04addr\x18\x02 \x01(\v2\x10.rfs.metapb.AddrR\x04addr\x12\x18\n" +
-	"\alearner\x18\x03 \x01(\bR\alearner\"\x88\t\n" +
+	"\alearner\x18\x03 \x01(\bR\alearner\"\xb6\t\n" +
 	"\rReplicaStatus\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x12\n" +
@@ -12981,7 +13025,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04load\x18, \x01(\rR\x04load\x12-\n" +
 	"\aborders\x18- \x03(\v2\x13.rfs.metapb.BordersR\aborders\x12\x14\n" +
 	"\x05scrub\x18. \x01(\fR\x05scrub\x12*\n" +
-	"\x06census\x182 \x01(\v2\x12.rfs.metapb.CensusR\x06census\"_\n" +
+	"\x06census\x182 \x01(\v2\x12.rfs.metapb.CensusR\x06census\x12\x12\n" +
+	"\x04lags\x187 \x01(\fR\x04lags\x12\x18\n" +
+	"\aflushes\x188 \x03(\x03R\aflushes\"_\n" +
 	"\aBorders\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12(\n" +

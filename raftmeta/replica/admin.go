@@ -46,6 +46,9 @@ func (r *Replica) serveAdmin(ctx context.Context, _ transport.Request, m *metapb
 	if op := m.GetListSlowOps(); op != nil {
 		return r.listSlowOps(ctx, op)
 	}
+	if op := m.GetTransfer(); op != nil {
+		return r.serveTransfer(ctx, op)
+	}
 	if l == nil {
 		return r.group.NotLeader()
 	}
@@ -85,7 +88,7 @@ func (r *Replica) status(ctx context.Context) *metapb.ReplicaStatus {
 	}
 	if l := r.lead.Load(); l != nil {
 		out.HoldUps, out.Ways, out.Load = l.holdUps(r.st.SessionNames()), l.ways.sums(), l.peers.Load()
-		out.TargetWaits = fair.Report(l.keeper.Queues.Waits(time.Now()))
+		out.TargetWaits, out.Lags = fair.Report(l.keeper.Queues.Waits(time.Now())), l.keeper.Laggards.Findings()
 		out.EndingJobs = r.st.EndingJobs(l.clock.Now().Passed)
 		for _, a := range r.st.FullQuotas(0.9, maxFullQuotas) {
 			out.FullQuotas = append(out.FullQuotas, attr.AccountToPB(&a))
@@ -99,6 +102,7 @@ func (r *Replica) status(ctx context.Context) *metapb.ReplicaStatus {
 			group.AddFault(out, faultTime, doubt)
 		}
 	}
+	r.handover.describe(out)
 	if disk := r.group.Disk(); disk.Short() && r.Err() == nil {
 		group.AddFault(out, attr.FaultSpace, "space for metadata: "+disk.String())
 	}

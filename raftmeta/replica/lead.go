@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"maps"
+	"sync"
 	"time"
 
 	"rfs"
@@ -51,6 +52,7 @@ type lead struct {
 	leases  leases
 	turns   turns
 	limiter limiter
+	heard   sync.Map // when each host last sent a request: *atomic.Int64, in ns since the leadership began
 }
 
 // newLead begins the leadership. It runs in the group's loop, once the leader's own first entry has been applied.
@@ -83,6 +85,8 @@ func (r *Replica) newLead(term uint64) *lead {
 		First: o.First, Transport: o.Transport, Arena: o.Arena, Log: r.log, Round: o.TargetLease / 24, SessionLease: o.SessionLease,
 	})
 	r.group.Go(l.watchLeases)
+	r.group.Go(l.forgetContacts)
+	r.group.Go(l.watchHost)
 	r.group.Go(func() {
 		l.clock.Ready(l.ctx)
 		l.peers.Run(l.keeper.Run)

@@ -13,7 +13,6 @@ import (
 	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/internal/groupstate"
 	"rfs/raftmeta/metapb"
-	"rfs/transport"
 )
 
 // This file connects a leader to package peering, which deals with the cluster's other Raft groups.
@@ -122,9 +121,6 @@ func (l *lead) RecallRoom(ctx context.Context, account rfs.InodeID) {
 		l.await(ctx, func() (<-chan struct{}, bool) { return recall(object) })
 	}
 }
-
-// HandOver implements peering.Leader.
-func (l *lead) HandOver(to transport.Addr) { l.r.group.HandOver(to) }
 
 // Entries implements peering.Leader.
 func (l *lead) Entries() uint64 { return l.r.applies.entries.Load() }

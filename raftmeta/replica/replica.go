@@ -148,6 +148,7 @@ type Replica struct {
 
 	lead      atomic.Pointer[lead] // nil while the replica does not lead
 	evictions evictions
+	handover  handover
 	nonce     uint64 // of the leader's own commands
 	seqs      metapb.Sequence
 	adminOnce chan struct{} // capacity 1: one change of the members or of the cluster's version at a time
@@ -174,8 +175,12 @@ func open(opts Options) (_ *Replica, err error) {
 	r.gates.init(opts.OnFsync)
 	r.group, err = group.Open(group.Config{
 		Dir: opts.Dir, FS: opts.FS, Addr: opts.Addr, Transport: opts.Transport, Arena: opts.Arena, Log: opts.Logger, Join: opts.Join,
-		Tick: opts.Tick, LogEntries: opts.LogEntries, LogBytes: opts.LogBytes, CacheBytes: opts.CacheBytes, OnFsync: r.gates.synced, Version: opts.newest,
+		Tick: opts.Tick, LogEntries: opts.LogEntries, LogBytes: opts.LogBytes, CacheBytes: opts.CacheBytes, Version: opts.newest,
 		AwayBytes: opts.awayBytes, Number: opts.number,
+		OnFsync: func(took time.Duration) {
+			r.gates.synced(took)
+			r.handover.flushes.add(took)
+		},
 		Machine: func(db *pebble.DB) group.Machine {
 			r.st = state.New(db)
 			return &machine{st: r.st, newest: opts.newest, counts: &r.applies, applying: opts.applying, changed: r.changed}

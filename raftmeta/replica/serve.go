@@ -84,8 +84,9 @@ func (r *Replica) serveMeta(ctx context.Context, req transport.Request, m *metap
 		return r.serveAsFollower(ctx, req.Peer(), m)
 	}
 	if l == nil || r.group.Disk().Full() {
-		return r.group.NotLeader()
+		return r.redirect(req.Peer())
 	}
+	l.noteContact(req.Peer())
 	if l.clock.Ready(ctx); !l.serves(ctx) {
 		return l.pending()
 	}
@@ -128,7 +129,7 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, t *ticket, cmd *met
 	}
 	setDeadline(cmd, now)
 	if t := cmd.GetRegisterTarget(); t != nil {
-		if why := l.keeper.Reach.Barred(ctx, attr.UUIDFrom(t.GetId()), attr.UUIDFrom(t.GetNode())); why != "" {
+		if why := l.keeper.Barred(ctx, attr.UUIDFrom(t.GetId()), attr.UUIDFrom(t.GetNode())); why != "" {
 			return metapb.Refuse(wire.StatusUnsupported, "%s", why)
 		}
 	}
@@ -317,6 +318,7 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, t *ticket, q *metapb.
 	case *metapb.Query_Group:
 		return l.peers.Serve(ctx, op.Group)
 	case *metapb.Query_ReportTarget:
+		l.keeper.Laggards.Reported(op.ReportTarget.GetLags(), id)
 		l.keeper.Reach.Reported(ctx, op.ReportTarget, id)
 		return &metapb.Response{MapEpoch: uint32(r.st.Map().Epoch)}
 	case *metapb.Query_ListSessions:
@@ -424,8 +426,9 @@ func (r *Replica) serveEvents(ctx context.Context, req transport.Request, m *met
 	}
 	l := r.lead.Load()
 	if l == nil || r.group.Disk().Full() {
-		return r.group.NotLeader()
+		return r.redirect(req.Peer())
 	}
+	l.noteContact(req.Peer())
 	if no := r.group.ConfirmRead(ctx); no != nil {
 		return no
 	}

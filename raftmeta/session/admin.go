@@ -85,6 +85,13 @@ func (c *Client) ReportTarget(ctx context.Context, t rfs.TargetID, detail string
 	return failed(err, "report target %v", t)
 }
 
+// ReportLags tells the leader which targets are slow. The reports have an encoding that is internal to rfs.
+func (c *Client) ReportLags(ctx context.Context, reports []byte) error {
+	op := &metapb.ReportTarget{Lags: reports}
+	_, err := c.service.Query(ctx, &metapb.Query{Op: &metapb.Query_ReportTarget{ReportTarget: op}}, 0)
+	return failed(err, "report slow targets")
+}
+
 // SlotsSynced reports that the target, a member or incoming member of the slots, has caught up with its peers as of
 // the given slot epochs. It returns the epoch of the map that records this. Slots that have changed in the meantime
 // are skipped.
@@ -189,6 +196,15 @@ func (c *Client) AddMember(ctx context.Context, addr transport.Addr) (uint64, er
 func (c *Client) RemoveMember(ctx context.Context, id uint64) error {
 	_, err := c.admin(ctx, &metapb.AdminRequest{Kind: &metapb.AdminRequest_RemoveMember{RemoveMember: &metapb.RemoveMember{Id: id}}})
 	return failed(err, "remove metadata replica %d", id)
+}
+
+// MoveLeader makes the replica at an address lead. The caller need not reach the present leader.
+func (c *Client) MoveLeader(ctx context.Context, to transport.Addr) error {
+	p := &remote.Peer{Addr: to}
+	defer p.Close()
+	req := &metapb.AdminRequest{Cluster: c.clusterBytes(), Kind: &metapb.AdminRequest_Transfer{Transfer: &metapb.Transfer{}}}
+	_, err := c.service.AdminAt(ctx, p, req)
+	return failed(err, "make metadata replica %s lead", to.Address)
 }
 
 // ClusterStatus returns the status of every known replica, including those that the client has learned of from a

@@ -42,14 +42,15 @@ func sizeClass(n uint32) int {
 	return 0
 }
 
-// A pace measures how fast a target answers READs of one size class. It has no lock, so one of two concurrent updates
-// may be lost.
+// A pace measures how fast a target answers one kind of request, such as the READs of one size class. It has no lock,
+// so one of two concurrent updates may be lost.
 type pace struct {
 	mean     atomic.Int64 // exponentially weighted mean latency in ns; 0 before the first answer
 	last     atomic.Int64 // latency of the last answer in ns
 	busy     atomic.Int64 // like mean, but excluding the time spent queued behind this client's earlier READs
 	inFlight atomic.Int64 // READs that wait for an answer
 	silent   atomic.Int64 // since when an answer is outstanding, in ns since 1970; 0 if none is
+	ended    atomic.Int64 // when the last request ended, in ns since 1970
 	slow     atomic.Bool
 	probeAt  atomic.Int64 // when the next probe may begin, in ns since 1970
 }
@@ -57,6 +58,18 @@ type pace struct {
 func (p *pace) begin(now time.Time) {
 	p.inFlight.Add(1)
 	p.silent.CompareAndSwap(0, now.UnixNano())
+}
+
+// end ends what begin has begun, and returns how long it took.
+func (p *pace) end(began time.Time, err error) time.Duration {
+	now := time.Now()
+	took := now.Sub(began)
+	if p.ended.Store(now.UnixNano()); err != nil {
+		p.gaveUp(took)
+	} else {
+		p.answered(now, took)
+	}
+	return took
 }
 
 // answered records the latency of an answer. A single outlier has little effect on the means.
@@ -89,6 +102,7 @@ func (p *pace) gaveUp(took time.Duration) {
 
 // probed records the latency of a probe, which weighs as much as all earlier samples together.
 func (p *pace) probed(took time.Duration) {
+	p.ended.Store(time.Now().UnixNano())
 	p.silent.Store(0)
 	p.last.Store(int64(took))
 	p.mean.Store((p.mean.Load() + int64(took)) / 2)
@@ -128,14 +142,9 @@ func (ts *Targets) readAs(ctx context.Context, class int, id rfs.TargetID, hdr [
 	begin := time.Now()
 	p.begin(begin)
 	rep, err := ts.callOver(ctx, conn, seen, id, wire.OpRead, hdr, nil, dst, into)
-	now := time.Now()
-	took := now.Sub(begin)
-	if err != nil {
-		p.gaveUp(took)
-		return rep, err
+	if took := p.end(begin, err); err == nil {
+		weigh(&ts.readers[class].all.mean, took)
 	}
-	p.answered(now, took)
-	weigh(&ts.readers[class].all.mean, took)
 	return rep, err
 }
 

@@ -127,6 +127,9 @@ func (ts *Targets) SetSession(id rfs.SessionID) { ts.session.Store(uint32(id)) }
 func (ts *Targets) Start() {
 	ts.askSpace()
 	ts.work.Go(ts.commits.run)
+	if to, ok := ts.cfg.Maps.(lagReporter); ok {
+		ts.work.Go(func() { ts.reportLags(to) })
+	}
 }
 
 // Close closes the connections, after the work has ended.
@@ -155,12 +158,18 @@ func (ts *Targets) Tag() rfs.Tag {
 
 // call sends one request to a target, and measures its latency. It writes the nonce into hdr, so concurrent calls must
 // not share a header.
-func (ts *Targets) call(ctx context.Context, id rfs.TargetID, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+func (ts *Targets) call(ctx context.Context, id rfs.TargetID, op wire.Op, hdr []byte, src, dst transport.Buf) (_ transport.Reply, err error) {
+	seen := ts.target(id)
+	if p := seen.paceOf(op); p != nil {
+		began := time.Now()
+		p.begin(began)
+		defer func() { p.end(began, err) }()
+	}
 	conn, err := ts.conn(ctx, id)
 	if err != nil {
 		return transport.Reply{}, err
 	}
-	return ts.callOver(ctx, conn, ts.target(id), id, op, hdr, src, dst, nil)
+	return ts.callOver(ctx, conn, seen, id, op, hdr, src, dst, nil)
 }
 
 // ask is call without a payload to send, and reports a target that gives no answer.
@@ -249,12 +258,12 @@ func (ts *Targets) report(id rfs.TargetID, err error) {
 
 // A target holds the client's measurements of one storage target, and its queue of SYNCs.
 type target struct {
+	id                  rfs.TargetID
 	prepare, read, sync prometheus.Observer
 	around              prometheus.Counter
 	answered            atomic.Int64 // when the last answer came, in ns since 1970
-	queue               atomic.Int64 // how long the last PREPARE took, in ns
-	paces               [2]pace      // by size class
-	flushes             trace.Task   // sends the SYNCs
+	paces               [allPaces]pace
+	flushes             trace.Task // sends the SYNCs
 
 	mu       sync.Mutex // guards all below
 	reported time.Time
@@ -288,6 +297,7 @@ func (ts *Targets) target(id rfs.TargetID) *target {
 	if !ok {
 		name := id.String()
 		t := &target{
+			id:      id,
 			prepare: requestSeconds.WithLabelValues(wire.OpPrepare.String(), name),
 			read:    requestSeconds.WithLabelValues(wire.OpRead.String(), name),
 			sync:    requestSeconds.WithLabelValues(wire.OpSync.String(), name),
@@ -302,7 +312,6 @@ func (ts *Targets) target(id rfs.TargetID) *target {
 func (s *target) observe(op wire.Op, d time.Duration) {
 	switch op {
 	case wire.OpPrepare:
-		s.queue.Store(int64(d))
 		s.prepare.Observe(d.Seconds())
 	case wire.OpSync:
 		s.sync.Observe(d.Seconds())

@@ -251,7 +251,7 @@ func (w *version) patience(began time.Time) time.Duration {
 			continue
 		}
 		left := w.ts.cfg.CallTimeout - w.ts.silence(l.target, began)
-		queue := time.Duration(w.ts.target(l.target).queue.Load())
+		queue := time.Duration(w.ts.target(l.target).paces[preparePace].last.Load())
 		if left <= 0 || time.Since(began)-queue >= maxPatience*w.ts.cfg.CallTimeout {
 			w.ts.report(l.target, errSilent)
 			return 0

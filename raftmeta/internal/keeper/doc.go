@@ -9,6 +9,7 @@
 //
 //	Targets   declares silent targets down, and knows their space and which ended sessions they refuse
 //	Reach     declares targets down that clients cannot reach
+//	Laggards  sets targets aside whose link or disk is slow
 //	Moves     rebuilds the data of lost targets, and balances the others
 //	Sizes     recovers the sizes of files whose writers died
 //	Trash     frees removed files when their time is over or space is short, and moves the clock by which files get old

@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -53,12 +54,13 @@ type Config struct {
 
 // Keeper runs the chores for one term of leadership. Any goroutine may call its methods and those of its parts.
 type Keeper struct {
-	Targets *Targets
-	Reach   *Reach
-	Queues  *Queues
-	Moves   *Moves
-	Sizes   *Sizes
-	Trash   *Trash
+	Targets  *Targets
+	Reach    *Reach
+	Laggards *Laggards
+	Queues   *Queues
+	Moves    *Moves
+	Sizes    *Sizes
+	Trash    *Trash
 
 	term   *term
 	chores []chore
@@ -78,7 +80,7 @@ func New(ctx context.Context, cfg Config) *Keeper {
 	t := &term{Config: cfg, ctx: ctx, lines: transport.Lines{T: cfg.Transport}}
 	k := &Keeper{term: t, Targets: newTargets(t), Moves: &Moves{term: t}}
 	k.Reach = newReach(t, k.Targets)
-	k.Queues = &k.Reach.queues
+	k.Laggards, k.Queues = newLaggards(t, k.Reach), &k.Reach.queues
 	k.Sizes = &Sizes{term: t, targets: k.Targets, awaited: map[rfs.InodeID]time.Time{}}
 	k.Trash = &Trash{term: t, targets: k.Targets}
 	age, drain := &ager{term: t}, &drainer{term: t}
@@ -92,7 +94,7 @@ func New(ctx context.Context, cfg Config) *Keeper {
 	passes = append(passes, flusher{t, k.Trash}.pass, probes.pass, probes.watch)
 	passes = append(passes, (&inspector{term: t, reviewed: time.Now()}).pass)
 	if t.isFirst() {
-		passes = append(passes, k.Moves.pass, k.Targets.downDead)
+		passes = append(passes, k.Moves.pass, k.Targets.downDead, k.Laggards.pass)
 	}
 	for _, pass := range passes {
 		k.chores = append(k.chores, chore{pass, make(chan struct{}, 1)})
@@ -129,6 +131,11 @@ func (k *Keeper) Heartbeat(ctx context.Context, h *metapb.Heartbeat) (fenced boo
 	return fenced
 }
 
+// Barred returns why a target must not register on a node yet, or "".
+func (k *Keeper) Barred(ctx context.Context, id rfs.TargetID, on rfs.NodeID) string {
+	return cmp.Or(k.Reach.Barred(ctx, id, on), k.Laggards.barred(id, on))
+}
+
 // Forgive extends the deadlines of all targets by the time for which this process was stopped.
 func (k *Keeper) Forgive(gap time.Duration) {
 	k.Moves.losses.forgive(gap)
@@ -143,7 +150,7 @@ func (k *Keeper) Failures() (out []*metapb.TargetReport) {
 		if t.State == placement.Up {
 			continue
 		}
-		why := k.Reach.whyDown(t.ID)
+		why := cmp.Or(k.Reach.whyDown(t.ID), k.Laggards.whyDown(t.ID))
 		if next := k.Moves.outlook(m, t, time.Now()); next != "" {
 			why = strings.TrimPrefix(why+"; "+next, "; ")
 		}

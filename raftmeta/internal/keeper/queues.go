@@ -20,6 +20,7 @@ type Queues struct {
 type queue struct {
 	waits []fair.Wait
 	heard time.Time
+	paces [4]uint32 // of the last heartbeats
 	long  time.Time // when its waits were last long
 	busy  time.Time // when they were last long although its disk kept leastPace
 }
@@ -44,6 +45,8 @@ func (qs *Queues) heartbeat(h *metapb.Heartbeat, now time.Time) {
 		id := attr.UUIDFrom(t.GetTarget())
 		q := qs.of[id]
 		q.waits, q.heard = fair.ParseReport(t.GetWaits()), now
+		copy(q.paces[1:], q.paces[:])
+		q.paces[0] = t.GetPace()
 		if slices.ContainsFunc(q.waits, func(w fair.Wait) bool { return w.Mean() >= longWait }) {
 			if q.long = now; t.GetPace() >= leastPace {
 				q.busy = now
@@ -71,6 +74,19 @@ func (qs *Queues) wasOverloaded(id rfs.TargetID, now time.Time) bool {
 		}
 	}
 	return lead > 0
+}
+
+// pace returns the recent work of some targets together, in accesses plus MiB a second.
+func (qs *Queues) pace(ids ...rfs.TargetID) (sum float64) {
+	qs.mu.Lock()
+	defer qs.mu.Unlock()
+	for _, id := range ids {
+		paces := qs.of[id].paces
+		for _, p := range paces {
+			sum += float64(p) / float64(len(paces))
+		}
+	}
+	return sum
 }
 
 // Waits returns the waits of all targets.

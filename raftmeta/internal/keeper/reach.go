@@ -13,7 +13,6 @@ import (
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
-	"rfs/transport"
 	"rfs/transport/wire"
 )
 
@@ -197,17 +196,14 @@ func (r *Reach) awaitHeartbeat(ctx context.Context, id rfs.TargetID) bool {
 
 // probe asks a target for its state, at the address that clients on other hosts use.
 func (r *Reach) probe(ctx context.Context, m *placement.Map, id rfs.TargetID) error {
-	n := m.NodeOf(id)
-	if n == nil {
-		return rfs.ErrNotFound
-	}
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
-	conn, err := r.Transport.Dial(ctx, transport.Addr{Network: n.Addr.Network, Address: n.Addr.Address})
+	conn, err := r.dialFromAfar(ctx, m, id)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
+	n := m.NodeOf(id)
 	rep, err := conn.Call(ctx, wire.OpTargetStat, wire.AppendCommon(nil, &wire.Common{Target: id}), nil, nil)
 	if err != nil {
 		return fmt.Errorf("%s: %w", n.Addr.Address, err)

@@ -52,6 +52,7 @@ var accidents = []mishap{
 		_ = h.breakLink(h.ctx, rng)
 		h.cutOff(d.name, h.running(rng)[1:], millis(rng, 4000))
 	}},
+	{"link is slow", (*hunt).throttle},
 	{"client dies", func(h *hunt, _ *daemon, rng *rand.Rand) {
 		if m := oneOf(rng, h.crew.desks...).current(); m != nil && rng.IntN(2) == 0 {
 			m.countdown.arm(rng.IntN(2 * h.scheme.Width()))
@@ -80,6 +81,19 @@ var accidents = []mishap{
 	{"old image", (*hunt).useImage},
 	{"backup or restore", (*hunt).backUpOrRestore},
 }
+
+// throttle slows one direction of a server's link, sometimes until its target is set aside.
+func (h *hunt) throttle(d *daemon, rng *rand.Rand) {
+	rates, long := shuffled(rng, []int{0, trickle}), millis(rng, 20000)
+	name := oneOf(rng, d, d, oneOf(rng, h.metas...)).name
+	h.net.Throttle(name, rates[0], rates[1])
+	h.chores.Go(func() {
+		time.Sleep(long)
+		h.net.Throttle(name, 0, 0)
+	})
+}
+
+const trickle = 20 << 10 // bytes a second
 
 // lull lets unsynced writes gather.
 func (h *hunt) lull(rng *rand.Rand) {

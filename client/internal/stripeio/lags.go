@@ -1,0 +1,72 @@
+package stripeio
+
+import (
+	"context"
+	"encoding/json"
+	"time"
+
+	"rfs/internal/base/pause"
+	"rfs/internal/observe/lag"
+	"rfs/transport/wire"
+)
+
+// A lagReporter is a Maps that takes the reports of package lag.
+type lagReporter interface {
+	ReportLags(ctx context.Context, reports []byte) error
+}
+
+// A target has a pace for each size class of READs, and these. Other requests may wait for a third party.
+const (
+	preparePace = 2 + iota
+	syncPace
+	allPaces
+)
+
+// paceOf returns the pace of an operation other than READ, or nil.
+func (s *target) paceOf(op wire.Op) *pace {
+	switch op {
+	case wire.OpPrepare:
+		return &s.paces[preparePace]
+	case wire.OpSync:
+		return &s.paces[syncPace]
+	}
+	return nil
+}
+
+// reportLags tells the metadata leader in each round which targets are slow, if any are.
+func (ts *Targets) reportLags(to lagReporter) {
+	var samples []lag.Sample
+	for pause.For(ts.work.Ctx, lag.Round) {
+		var all []lag.Report
+		for kind := range allPaces {
+			samples = ts.appendSamples(samples[:0], kind)
+			all = append(all, lag.Compare(samples)...)
+		}
+		if len(all) == 0 {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(ts.work.Ctx, ts.cfg.CallTimeout)
+		if b, err := json.Marshal(all); err == nil {
+			_ = to.ReportLags(ctx, b) // the next round repeats them
+		}
+		cancel()
+	}
+}
+
+func (ts *Targets) appendSamples(to []lag.Sample, kind int) []lag.Sample {
+	m, now := ts.Map(), time.Now().UnixNano()
+	for _, v := range ts.byID.Range {
+		seen := v.(*target)
+		p := &seen.paces[kind]
+		until := p.ended.Load()
+		if p.inFlight.Load() > 0 {
+			until = now
+		}
+		if wait := p.orSilence(p.last.Load(), until); wait > 0 && m.IsUp(seen.id) {
+			to = append(to, lag.Sample{
+				Target: seen.id, Node: m.Target(seen.id).Node, Wait: time.Duration(wait), Age: (now - until) / int64(lag.Round),
+			})
+		}
+	}
+	return to
+}

@@ -1,0 +1,94 @@
+package lag
+
+import (
+	"bytes"
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"rfs"
+)
+
+const (
+	// lasts is how long a report counts. One quick answer between slow ones thus ends no finding.
+	lasts = 5 * Round / 2
+	// Several is how many hosts are unlikely to be sick together.
+	Several = 3
+	// SetAside begins the reason why a target is down, if it is too slow.
+	SetAside = "it is set aside"
+)
+
+// A Board has the recent reports of all hosts. The zero value is ready.
+type Board struct {
+	notes map[ends]note
+}
+
+type ends struct {
+	host   string
+	target rfs.TargetID
+	node   rfs.NodeID // zero if the target does not stand out
+}
+
+type note struct {
+	Report
+	first, last time.Time
+}
+
+// A Finding says that hosts wait for some targets of a node. Without a node, they wait for all servers alike.
+type Finding struct {
+	Node    rfs.NodeID     `json:"node"`
+	Targets []rfs.TargetID `json:"targets"`
+	Hosts   []string       `json:"hosts"`
+	Wait    time.Duration  `json:"wait_ns"`  // the longest
+	Usual   time.Duration  `json:"usual_ns"` // as in its Report
+	Lasted  time.Duration  `json:"lasted_ns"`
+
+	// The leader adds these.
+	Busy bool   `json:"busy,omitempty"` // the load explains the waits
+	Why  string `json:"why,omitempty"`  // what its own measurement has found
+}
+
+// Add notes a host's report about a target of a node.
+func (b *Board) Add(host string, node rfs.NodeID, r Report, now time.Time) {
+	if b.notes == nil {
+		b.notes = map[ends]note{}
+	}
+	if !r.standsOut() {
+		node = rfs.NodeID{}
+	}
+	at := ends{host, r.Target, node}
+	x := b.notes[at]
+	if now.Sub(x.last) > lasts {
+		x.first = now
+	}
+	b.notes[at] = note{r, x.first, now}
+}
+
+// Findings sums up the reports that have been repeated for some time, by node. It leaves out the targets for which
+// counts returns false. The longest wait comes first.
+func (b *Board) Findings(lasted time.Duration, now time.Time, counts func(rfs.TargetID) bool) []Finding {
+	maps.DeleteFunc(b.notes, func(_ ends, x note) bool { return now.Sub(x.last) > lasts })
+	of := map[rfs.NodeID]*Finding{}
+	for at, x := range b.notes {
+		if x.last.Sub(x.first) < lasted || !counts(at.target) {
+			continue
+		}
+		f := cmp.Or(of[at.node], &Finding{Node: at.node})
+		f.Targets, f.Hosts, f.Lasted = append(f.Targets, at.target), append(f.Hosts, at.host), max(f.Lasted, now.Sub(x.first))
+		if of[at.node] = f; x.Wait > f.Wait {
+			f.Wait, f.Usual = x.Wait, x.Usual
+		}
+	}
+	out := make([]Finding, 0, len(of))
+	for _, f := range of {
+		slices.Sort(f.Hosts)
+		slices.SortFunc(f.Targets, func(a, b rfs.TargetID) int { return bytes.Compare(a[:], b[:]) })
+		f.Hosts, f.Targets = slices.Compact(f.Hosts), slices.Compact(f.Targets)
+		out = append(out, *f)
+	}
+	slices.SortFunc(out, func(a, b Finding) int {
+		return cmp.Or(cmp.Compare(b.Wait, a.Wait), bytes.Compare(a.Node[:], b.Node[:]))
+	})
+	return out
+}

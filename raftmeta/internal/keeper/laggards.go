@@ -1,0 +1,288 @@
+package keeper
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"rfs"
+	"rfs/internal/base/parallel"
+	"rfs/internal/observe/lag"
+	"rfs/placement"
+)
+
+// Laggards sets targets aside whose link or disk is so slow that the cluster is better off without them. They are then
+// down, and may not register. The reports of clients raise the suspicion, and one of these confirms it:
+//
+//	link   the leader's own transfers to the node are slow, and the node moves much less than a peer's link could
+//	disk   the target does little work, and the leader's probes of its disk are slow, unlike that of a peer
+//
+// The work matters because the queues of a busy cluster gather at its narrowest part, however healthy that is.
+//
+// Each slot keeps a readable member more than it needs. A target returns at once when that ends, and otherwise when it
+// has sat out its time and passes the probes. A new leader knows nothing of this, and has to find it out again.
+type Laggards struct {
+	*term
+	reach *Reach
+
+	mu       sync.Mutex
+	board    lag.Board
+	examined map[rfs.NodeID]examination
+	aside    map[rfs.TargetID]string // with the reason, which contains badLink or badDisk
+}
+
+// An examination is what the leader last found out about a node.
+type examination struct {
+	why      string
+	next     time.Time // of its targets that are up
+	review   time.Time // of those that are set aside
+	sitsOut  time.Duration
+	returned time.Time
+}
+
+const (
+	nameAfter, examineAfter = 2 * lag.Round, 4 * lag.Round
+	examineEvery            = 10 * time.Second
+	// A target sits out firstBar leases. That doubles up to longestBar if it lags again so soon after its return.
+	firstBar, longestBar = 10, 320
+	badLink, badDisk     = "its node's link is slow, or loses long packets", "its disk is slow"
+	maxFindings          = 20
+)
+
+func newLaggards(t *term, r *Reach) *Laggards {
+	return &Laggards{term: t, reach: r, examined: map[rfs.NodeID]examination{}, aside: map[rfs.TargetID]string{}}
+}
+
+// Reported takes the encoded lag.Reports of a session.
+func (lg *Laggards) Reported(encoded []byte, by rfs.SessionID) {
+	var reports []lag.Report
+	m, host := lg.State.Map(), lg.State.SessionName(by)
+	if host == "" || json.Unmarshal(encoded, &reports) != nil {
+		return
+	}
+	if i := strings.LastIndexByte(host, ':'); i > 0 {
+		host = host[:i]
+	}
+	lg.mu.Lock()
+	defer lg.mu.Unlock()
+	for _, r := range reports {
+		if t := m.Target(r.Target); t != nil {
+			lg.board.Add(host, t.Node, r, time.Now())
+		}
+	}
+}
+
+// Findings returns the encoded lag.Findings for the status, or nil.
+func (lg *Laggards) Findings() []byte {
+	all := lg.findings(nameAfter)
+	if len(all) == 0 {
+		return nil
+	}
+	b, _ := json.Marshal(all) // it cannot fail
+	return b
+}
+
+func (lg *Laggards) findings(lasted time.Duration) []lag.Finding {
+	m, now := lg.State.Map(), time.Now()
+	lg.mu.Lock()
+	defer lg.mu.Unlock()
+	all := lg.board.Findings(lasted, now, m.IsUp)
+	all = all[:min(len(all), maxFindings)]
+	for i := range all {
+		f := &all[i]
+		if x := lg.examined[f.Node]; now.Sub(x.next) < examineEvery {
+			f.Why = x.why
+		}
+		if f.Node.IsZero() { // they may be thousands
+			f.Targets = f.Targets[:min(len(f.Targets), maxFindings)]
+		}
+		f.Busy = slices.ContainsFunc(f.Targets, func(id rfs.TargetID) bool {
+			return lg.reach.queues.wasOverloaded(id, now) || len(f.Hosts) >= lag.Several && lg.reach.queues.pace(id) >= leastPace
+		})
+	}
+	return all
+}
+
+func (lg *Laggards) pass() rest {
+	for _, f := range lg.findings(examineAfter) {
+		if !f.Node.IsZero() && !time.Now().Before(lg.examinationOf(f.Node).next) {
+			lg.judge(&f)
+		}
+	}
+	m := lg.State.Map()
+	for i := range m.Nodes {
+		lg.review(m, m.Nodes[i].ID)
+	}
+	return rest{least: lag.Round / 2}
+}
+
+func (lg *Laggards) examinationOf(node rfs.NodeID) examination {
+	lg.mu.Lock()
+	defer lg.mu.Unlock()
+	return lg.examined[node]
+}
+
+// judge examines the node of a finding, and sets its sick targets aside if their slots can spare them.
+func (lg *Laggards) judge(f *lag.Finding) {
+	began := time.Now()
+	sick, why := lg.examine(lg.State.Map(), f)
+	if len(sick) > 0 && !lg.reach.awaitHeartbeat(lg.ctx, sick[0]) {
+		return // the lease decides about a dead one
+	}
+	spared := len(sick) > 0 && canSpare(lg.State.Map(), sick...)
+	lg.mu.Lock()
+	x := lg.examined[f.Node]
+	// A lasting finding costs ever fewer probes.
+	if x.why, x.next = why, began.Add(min(max(examineEvery, f.Lasted/2), 5*time.Minute)); spared {
+		if time.Since(x.returned) > longestBar*lg.TargetLease {
+			x.sitsOut = 0
+		}
+		x.sitsOut = min(max(2*x.sitsOut, firstBar*lg.TargetLease), longestBar*lg.TargetLease)
+		x.review = time.Now().Add(x.sitsOut)
+		why = fmt.Sprintf("%s, because %s: %s waited %v for it", lag.SetAside, why, f.Hosts[0], f.Wait.Round(time.Millisecond))
+		for _, id := range sick {
+			lg.aside[id] = why
+		}
+	}
+	lg.examined[f.Node] = x
+	lg.mu.Unlock()
+	if spared {
+		lg.reach.targets.Down(lg.ctx, why, sick...)
+	}
+}
+
+func (lg *Laggards) examine(m *placement.Map, f *lag.Finding) (sick []rfs.TargetID, why string) {
+	queues, all := &lg.reach.queues, targetsOn(m, f.Node, m.IsUp)
+	isWorking := func(id rfs.TargetID) bool { return queues.pace(id) >= leastPace }
+	// A probe of the link could wait for the memory of an overloaded target.
+	calm := slices.DeleteFunc(slices.Clone(all), func(id rfs.TargetID) bool {
+		return isWorking(id) && queues.wasOverloaded(id, time.Now())
+	})
+	took, usual := lg.timeLinks(m, calm, slowLink)
+	if usual > 0 && took >= lag.Factor*usual && 2*queues.pace(all...) < linkProbeMiB/usual.Seconds() {
+		return all, badLink
+	}
+	if f.Busy || f.Usual == 0 || took == linkTimeout {
+		return nil, ""
+	}
+	sick = lg.slowDisks(m, slices.DeleteFunc(slices.Clone(f.Targets), isWorking))
+	peer := slices.IndexFunc(m.Targets, func(t placement.Target) bool { return m.IsUp(t.ID) && !slices.Contains(f.Targets, t.ID) })
+	if len(sick) == 0 || peer < 0 || lg.hasSlowDisk(m, m.Targets[peer].ID) {
+		return nil, ""
+	}
+	if sick = lg.slowDisks(m, sick); len(sick) == 0 { // the first probe has also flushed older writes
+		return nil, ""
+	}
+	return sick, badDisk
+}
+
+// review lets the targets of a node return that have sat out their time, and are well again.
+func (lg *Laggards) review(m *placement.Map, node rfs.NodeID) {
+	x := lg.examinationOf(node)
+	if x.review.IsZero() || time.Now().Before(x.review) {
+		return
+	}
+	well := targetsOn(m, node, func(id rfs.TargetID) bool { return lg.whyDown(id) != "" })
+	if x.review = (time.Time{}); len(well) > 0 {
+		x.review = time.Now().Add(firstBar / 2 * lg.TargetLease)
+		sick := slices.Clone(well)
+		if !slices.ContainsFunc(well, lg.isAsideForLink) || lg.hasMendedLink(m, well) {
+			sick = lg.slowDisks(m, sick)
+		}
+		well = slices.DeleteFunc(well, func(id rfs.TargetID) bool { return slices.Contains(sick, id) })
+	}
+	lg.mu.Lock()
+	defer lg.mu.Unlock()
+	lg.examined[node] = x
+	for _, id := range well {
+		lg.readmit(id, node)
+	}
+}
+
+// hasMendedLink demands more of an idle link than examine does of a loaded one.
+func (lg *Laggards) hasMendedLink(m *placement.Map, ids []rfs.TargetID) bool {
+	took, usual := lg.timeLinks(m, ids, slowLink/2)
+	return usual == 0 || took < lag.Factor/2*usual
+}
+
+// readmit lets a target register again. mu is held.
+func (lg *Laggards) readmit(id rfs.TargetID, node rfs.NodeID) {
+	x := lg.examined[node]
+	x.returned = time.Now()
+	lg.examined[node] = x
+	delete(lg.aside, id)
+}
+
+// Suspects reports whether a node's link may be sick, so that a replica there should not lead.
+func (lg *Laggards) Suspects(node rfs.NodeID) bool {
+	return len(targetsOn(lg.State.Map(), node, lg.isAsideForLink)) > 0 ||
+		slices.ContainsFunc(lg.findings(nameAfter), func(f lag.Finding) bool { return f.Node == node && !f.Busy })
+}
+
+func (lg *Laggards) isAsideForLink(id rfs.TargetID) bool {
+	return strings.Contains(lg.whyDown(id), badLink)
+}
+
+// slowDisks probes the disks of some targets, and deletes those from the list that pass.
+func (lg *Laggards) slowDisks(m *placement.Map, ids []rfs.TargetID) []rfs.TargetID {
+	_ = parallel.For(len(ids), eachParallel, func(i int) error {
+		if !lg.hasSlowDisk(m, ids[i]) {
+			ids[i] = rfs.TargetID{}
+		}
+		return nil
+	})
+	return slices.DeleteFunc(ids, rfs.TargetID.IsZero)
+}
+
+// barred returns why a target must not register on a node yet, or "".
+func (lg *Laggards) barred(id rfs.TargetID, on rfs.NodeID) string {
+	m, why := lg.State.Map(), lg.whyDown(id)
+	if t := m.Target(id); why == "" || t != nil && t.Node == on && canSpare(m, id) {
+		return why
+	}
+	lg.mu.Lock()
+	defer lg.mu.Unlock()
+	lg.readmit(id, on)
+	return ""
+}
+
+func (lg *Laggards) whyDown(id rfs.TargetID) string {
+	lg.mu.Lock()
+	defer lg.mu.Unlock()
+	return lg.aside[id]
+}
+
+// canSpare reports whether all slots of the targets would survive one more loss without them.
+func canSpare(m *placement.Map, ids ...rfs.TargetID) bool {
+	for i := range m.Pools {
+		p := &m.Pools[i]
+		for j := range p.Slots {
+			s := &p.Slots[j]
+			if !slices.ContainsFunc(ids, s.Names) {
+				continue
+			}
+			spare := m.SpareMembers(p, s)
+			for k, id := range s.Members {
+				if m.Readable(s, k) && slices.Contains(ids, id) {
+					spare--
+				}
+			}
+			if spare < 1 {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+func targetsOn(m *placement.Map, node rfs.NodeID, wanted func(rfs.TargetID) bool) (ids []rfs.TargetID) {
+	for i := range m.Targets {
+		if t := &m.Targets[i]; t.Node == node && wanted(t.ID) {
+			ids = append(ids, t.ID)
+		}
+	}
+	return ids
+}

@@ -1,0 +1,244 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"rfs/client"
+	"rfs/internal/base/pause"
+	"rfs/internal/vfs"
+	"rfs/node/health"
+	"rfs/raftmeta/attr"
+)
+
+// A ward is a story in which three nodes write and sync their files, beside a part that is half dead.
+type ward struct {
+	*story
+	steps   [3]atomic.Int64
+	endJobs func()
+}
+
+// stepPause keeps the stories cheap.
+const stepPause = 500 * time.Millisecond
+
+func tellOfWard(t *testing.T, script func(w *ward)) {
+	tell(t, func(s *story) {
+		ctx, cancel := context.WithCancel(s.ctx)
+		w := &ward{story: s, endJobs: cancel}
+		var jobs sync.WaitGroup
+		defer jobs.Wait()
+		defer cancel()
+		for i := range w.steps {
+			name := fmt.Sprint("node", i)
+			a := s.actor(name)
+			f, p := a.open(name, client.OpenWrite), contentOf(name, slots*stripeSize)
+			jobs.Go(func() {
+				for pause.For(ctx, stepPause) {
+					_, err := f.WriteAt(ctx, p, 0)
+					if err = errors.Join(err, f.Sync(ctx)); err != nil && ctx.Err() == nil {
+						s.Errorf("%s: %v", name, err)
+						return
+					}
+					w.steps[i].Add(1)
+				}
+			})
+		}
+		time.Sleep(2 * time.Second)
+		script(w)
+	})
+}
+
+// problems returns what `rfs status` says.
+func (w *ward) problems() (all []string) {
+	m, err := w.c.admin.RefreshMap(w.ctx)
+	w.must(err)
+	down, err := w.c.admin.Troubles(w.ctx)
+	w.must(err)
+	p := &health.Picture{Now: time.Now(), Map: m, Leads: true, Down: down, Replicas: w.c.admin.ClusterStatus(w.ctx)}
+	for _, x := range health.Find(p) {
+		all = append(all, x.Name+" "+x.String())
+	}
+	return all
+}
+
+// named wants a problem with all of the words within 15 s.
+func (w *ward) named(words ...string) {
+	w.Helper()
+	hasAll := func(problem string) bool {
+		return !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(problem, word) })
+	}
+	for began := time.Now(); !slices.ContainsFunc(w.problems(), hasAll); time.Sleep(time.Second) {
+		if time.Since(began) >= 15*time.Second {
+			w.Fatalf("no problem names %q: %q", words, w.problems())
+		}
+	}
+}
+
+// goesOn wants 80% of the healthy rate from some nodes, 30 s after a fault.
+func (w *ward) goesOn(fault time.Time, nodes ...int) {
+	w.Helper()
+	const steps = 10
+	time.Sleep(30*time.Second - time.Since(fault))
+	for _, i := range nodes {
+		w.steps[i].Store(0)
+	}
+	time.Sleep(steps * stepPause)
+	for _, i := range nodes {
+		if n := w.steps[i].Load(); n < steps*8/10 {
+			w.Fatalf("node%d takes %d of %d steps: %q", i, n, steps, w.problems())
+		}
+	}
+}
+
+func (w *ward) wantUp(n int) {
+	w.Helper()
+	if all := w.problems(); w.c.admin.CachedMap().UpTargets() != n {
+		w.Fatalf("want %d targets up: %q", n, all)
+	}
+}
+
+// victim returns a storage daemon that has slots.
+func (w *ward) victim(pos int) *daemon {
+	w.problems()
+	id := w.c.admin.CachedMap().Pools[0].Slots[0].Members[pos]
+	return w.c.stores[slices.IndexFunc(w.c.stores, func(d *daemon) bool { return d.id == id })]
+}
+
+func (w *ward) leader() string {
+	for _, r := range w.c.admin.ClusterStatus(w.ctx) {
+		if r.Role == "leader" {
+			return strings.Split(r.Addr.Address, ":")[0]
+		}
+	}
+	return ""
+}
+
+func TestAHalfDeadServerIsSetAside(t *testing.T) {
+	for _, why := range variants("link is slow", "loses long packets") {
+		t.Run(why, func(t *testing.T) {
+			tellOfWard(t, func(w *ward) {
+				d, began := w.victim(0), time.Now()
+				if why == "link is slow" {
+					w.c.net.Throttle(d.name, trickle, 0)
+				} else {
+					w.c.net.Narrow(d.name, 8000)
+				}
+				w.named(d.name, "node0")
+				w.goesOn(began, 0, 1, 2)
+				w.named(d.name, why)
+				w.endJobs()
+				since := w.c.admin.CachedMap().Target(d.id).Since
+				time.Sleep(15 * targetLease)
+				if w.wantUp(targets - 1); w.c.admin.CachedMap().Target(d.id).Since != since {
+					w.Error("it has come back meanwhile")
+				}
+				w.c.net.Throttle(d.name, 0, 0)
+				time.Sleep(8 * targetLease)
+				w.wantUp(targets)
+			})
+		})
+	}
+}
+
+// A slow target returns when another member of its slot dies.
+func TestNoSlotLosesItsLastProtectionForSpeed(t *testing.T) {
+	tellOfWard(t, func(w *ward) {
+		slow, dead := w.victim(0), w.victim(1)
+		for _, d := range []*daemon{slow, dead} { // no rebuild restores the protection
+			w.must(w.c.admin.Maintain(w.ctx, d.node.ID, time.Hour))
+		}
+		w.c.net.Throttle(slow.name, trickle, 0)
+		w.named(slow.name)
+		w.named(slow.name, "set aside")
+		dead.run.stop()
+		dead.run = nil
+		time.Sleep(2 * targetLease)
+		if w.wantUp(targets - 1); !w.c.admin.CachedMap().IsUp(slow.id) {
+			w.Error("the slow target stays down")
+		}
+	})
+}
+
+func TestALeaderWithASlowDiskHandsOver(t *testing.T) {
+	tellOfWard(t, func(w *ward) {
+		old, began := w.leader(), time.Now()
+		d := w.c.metas[slices.IndexFunc(w.c.metas, func(d *daemon) bool { return d.name == old })]
+		d.disk.OnOp(func(op vfs.Op, name string) {
+			if op == vfs.OpSync && strings.HasSuffix(name, ".log") {
+				time.Sleep(100 * time.Millisecond)
+			}
+		})
+		defer d.disk.OnOp(nil)
+		for i, a := 0, w.actor("login"); i < 5; i++ {
+			a.put(fmt.Sprint(i), []byte{1})
+			a.sync(fmt.Sprint(i))
+		}
+		w.named(old, "slow disk")
+		if w.goesOn(began, 0, 1, 2); w.leader() == old {
+			w.Errorf("%s still leads", old)
+		}
+	})
+}
+
+func TestASickClientCostsNoServer(t *testing.T) {
+	t.Run("one path", func(t *testing.T) {
+		tellOfWard(t, func(w *ward) {
+			d, began := w.victim(0), time.Now()
+			w.c.net.Cut("node0", d.name, 40*time.Second)
+			w.named("path_slow", d.name, "drain node0")
+			w.goesOn(began, 1, 2)
+			w.wantUp(targets)
+		})
+	})
+	t.Run("its link", func(t *testing.T) {
+		tellOfWard(t, func(w *ward) {
+			began := time.Now()
+			w.c.net.Throttle("node0", 0, trickle/20)
+			w.named("client_slow", "node0")
+			w.goesOn(began, 1, 2)
+			w.wantUp(targets)
+		})
+	})
+}
+
+func TestALeaderThatHostsMissHandsOver(t *testing.T) {
+	tellOfWard(t, func(w *ward) {
+		old, began := w.leader(), time.Now()
+		for _, d := range w.c.stores {
+			w.c.net.Cut(d.name, old, time.Hour)
+		}
+		w.named(old, "store", "could not reach it")
+		w.goesOn(began, 0, 1, 2)
+		w.wantUp(targets)
+	})
+}
+
+// Each replica is missed by another host. The leadership goes round once, and then only an admin moves it.
+func TestTheLeadershipDoesNotFlap(t *testing.T) {
+	tell(t, func(s *story) {
+		w := &ward{story: s}
+		for i, d := range s.c.metas {
+			s.c.net.Cut(s.c.stores[i].name, d.name, time.Hour)
+		}
+		term := func() uint64 {
+			time.Sleep(30 * time.Second)
+			return slices.MaxFunc(s.c.admin.ClusterStatus(s.ctx), func(a, b attr.ReplicaStatus) int { return int(a.Term - b.Term) }).Term
+		}
+		if first, second := term(), term(); first != second {
+			s.Errorf("the term goes from %d to %d", first, second)
+		}
+		w.named(w.leader(), "store", "cannot reach it")
+		for _, d := range s.c.metas {
+			if s.must(s.c.admin.MoveLeader(s.ctx, d.node.Addr)); w.leader() != d.name {
+				s.Errorf("%q leads instead of %s", w.leader(), d.name)
+			}
+		}
+	})
+}
