@@ -30,8 +30,8 @@ import (
 // A replica does that ever more seldom, since another host may miss the next leader, unless it has lost most hosts.
 
 const (
-	// A host is stranded if a follower has sent it to the same leader strandedVisits times, over strandedAfter or more.
-	strandedVisits, strandedAfter = 3, 2 * time.Second
+	// visitLasts joins the requests of a host into one visit. A daemon tries the leader for a second between two.
+	visitLasts = 900 * time.Millisecond
 	// contactLasts is longer than the pause between two visits, polls or heartbeats.
 	contactLasts = 20 * time.Second
 	// A replica gives way once in handOverEvery. That doubles each time up to a day, and attempts are tryEvery apart.
@@ -57,9 +57,11 @@ type handover struct {
 	hold     time.Duration // after tried
 }
 
-type visits struct {
-	first, last time.Time
-	count       int
+// visits are the last times at which a follower has sent a host to the leader, the oldest first.
+type visits [3]time.Time
+
+func (v visits) areRecent(now time.Time) bool {
+	return now.Sub(v[0]) <= 2*contactLasts && now.Sub(v[2]) <= contactLasts
 }
 
 // noteContact is called for each request that the leader gets from a client or a daemon.
@@ -123,26 +125,20 @@ func (h *handover) visit(host string, leader uint64, now time.Time) *metapb.Tran
 		h.leader, h.visitors, h.swept = leader, map[string]visits{}, now
 	}
 	v := h.visitors[host]
-	if now.Sub(v.last) > contactLasts {
-		v = visits{first: now}
+	if now.Sub(v[2]) >= visitLasts {
+		v = visits{v[1], v[2], now}
 	}
-	v.last, v.count = now, v.count+1
-	if h.visitors[host] = v; leader == 0 || !v.areMany() || now.Sub(h.asked) < strandedAfter/2 {
+	if h.visitors[host] = v; leader == 0 || !v.areRecent(now) || now.Sub(h.asked) < visitLasts/2 {
 		return nil
 	}
 	ask := new(metapb.Transfer)
-	for _, host := range slices.Sorted(maps.Keys(h.visitors)) {
-		if v := h.visitors[host]; v.areMany() && now.Sub(v.last) <= contactLasts {
-			ask.Stranded, ask.Since = append(ask.Stranded, []byte(host)), append(ask.Since, int64(now.Sub(v.first)))
-			h.visitors[host] = visits{first: v.last, last: v.last, count: 1}
+	for host, v := range h.visitors {
+		if v.areRecent(now) {
+			ask.Stranded, ask.Since = append(ask.Stranded, []byte(host)), append(ask.Since, int64(now.Sub(v[0])))
 		}
 	}
 	h.asked = now
 	return ask
-}
-
-func (v visits) areMany() bool {
-	return v.count >= strandedVisits && v.last.Sub(v.first) >= strandedAfter
 }
 
 // askToLead asks the leader to hand over to this replica.
@@ -164,7 +160,7 @@ func transferOf(op *metapb.Transfer) *metapb.AdminRequest {
 
 // askReplica sends one request to another replica of the group.
 func (r *Replica) askReplica(ctx context.Context, at transport.Addr, req *metapb.AdminRequest) *metapb.Response {
-	ctx, cancel := context.WithTimeout(ctx, 3*strandedAfter)
+	ctx, cancel := context.WithTimeout(ctx, contactLasts/4)
 	defer cancel()
 	conn, err := r.opts.Transport.Dial(ctx, at)
 	st, rep := wire.StatusOK, new(metapb.Response)
