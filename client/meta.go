@@ -77,8 +77,8 @@ type service interface {
 	SettleOthers(ctx context.Context, dir rfs.InodeID) error
 
 	// files that are written anew (overwrite.go)
-	Empty(ino rfs.InodeID, stripes uint32) (attr.Attr, bool)
-	Overwrite(ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, rfs.InodeID)
+	EmptyFor(ctx context.Context, ino rfs.InodeID, stripes uint32) (attr.Attr, bool)
+	OverwriteFor(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, rfs.InodeID)
 	PrepareOverwrite(ctx context.Context, ino rfs.InodeID) bool
 	AwaitOverwrite(ctx context.Context, ino rfs.InodeID) error
 
@@ -151,7 +151,6 @@ func (onlyMeta) OnLimits(func([]fair.Limit))        {}
 func (onlyMeta) HoldName(rfs.InodeID) bool                                    { return false }
 func (onlyMeta) ReleaseName(rfs.InodeID)                                      {}
 func (onlyMeta) Reopened(rfs.InodeID)                                         {}
-func (onlyMeta) Empty(rfs.InodeID, uint32) (attr.Attr, bool)                  { return attr.Attr{}, false }
 func (onlyMeta) BeginPack(rfs.InodeID) bool                                   { return false }
 func (onlyMeta) PackFiles([]session.PackedFile) map[rfs.InodeID]bool          { return nil }
 func (onlyMeta) DelayNames() (end func())                                     { return func() {} }
@@ -169,7 +168,11 @@ func (m onlyMeta) SettleOthers(ctx context.Context, dir rfs.InodeID) error {
 	return err
 }
 
-func (onlyMeta) Overwrite(rfs.InodeID, attr.OpenMode) (attr.OpenResult, rfs.InodeID) {
+func (onlyMeta) EmptyFor(context.Context, rfs.InodeID, uint32) (attr.Attr, bool) {
+	return attr.Attr{}, false
+}
+
+func (onlyMeta) OverwriteFor(context.Context, rfs.InodeID, attr.OpenMode) (attr.OpenResult, rfs.InodeID) {
 	return attr.OpenResult{}, 0
 }
 

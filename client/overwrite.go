@@ -16,9 +16,9 @@ import (
 // open opens a file at the metadata service. A file that the session has emptied counts as created.
 func (fs *FS) open(ctx context.Context, id rfs.InodeID, flags OpenFlags) (attr.OpenResult, error) {
 	if flags&OpenTruncate != 0 && !fs.cfg.NoCache {
-		res := fs.overwrite(id, flags)
+		res := fs.overwrite(ctx, id, flags)
 		if !res.Created && fs.meta.PrepareOverwrite(ctx, id) {
-			res = fs.overwrite(id, flags)
+			res = fs.overwrite(ctx, id, flags)
 		}
 		if res.Created {
 			return res, nil
@@ -28,13 +28,13 @@ func (fs *FS) open(ctx context.Context, id rfs.InodeID, flags OpenFlags) (attr.O
 }
 
 // overwrite empties a file that nobody else here uses, and forgets all that the client remembers of its old content.
-func (fs *FS) overwrite(id rfs.InodeID, flags OpenFlags) attr.OpenResult {
+func (fs *FS) overwrite(ctx context.Context, id rfs.InodeID, flags OpenFlags) attr.OpenResult {
 	fs.mu.Lock() // keeps new opens from starting
 	defer fs.mu.Unlock()
 	if fs.opening[id] > 1 {
 		return attr.OpenResult{}
 	}
-	res, object := fs.meta.Overwrite(id, openMode(flags))
+	res, object := fs.meta.OverwriteFor(ctx, id, openMode(flags))
 	if res.Created = object != 0; res.Created {
 		ino := newInode(fs, &res.Attr)
 		ino.size.OpenedEmpty(res.Attr.Shared.Version)
@@ -58,11 +58,11 @@ func (rs *resizer) empty(ctx context.Context) bool {
 		return false
 	}
 	defer rs.attrs.endTurn()
-	return rs.replaceObject() || rs.fs.meta.PrepareOverwrite(ctx, rs.id) && rs.replaceObject()
+	return rs.replaceObject(ctx) || rs.fs.meta.PrepareOverwrite(ctx, rs.id) && rs.replaceObject(ctx)
 }
 
 // replaceObject is one try of empty.
-func (rs *resizer) replaceObject() bool {
+func (rs *resizer) replaceObject(ctx context.Context) bool {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	old := rs.stripes()
@@ -70,7 +70,7 @@ func (rs *resizer) replaceObject() bool {
 		!rs.worksAlone() {
 		return false
 	}
-	a, ok := rs.fs.meta.Empty(rs.id, old.Stripes())
+	a, ok := rs.fs.meta.EmptyFor(ctx, rs.id, old.Stripes())
 	if !ok {
 		return false
 	}

@@ -11,6 +11,7 @@ import (
 
 	"rfs"
 	"rfs/client/internal/work"
+	"rfs/internal/base/fair"
 	"rfs/raftmeta/attr"
 )
 
@@ -218,10 +219,13 @@ func (rp *reporter) awaitEarlierNames(ctx context.Context) error {
 	rp.mu.Lock()
 	dirty, _ := rp.buffers.Count()
 	rp.mu.Unlock()
-	if dirty > 0 {
-		return rp.fs.meta.Precede(ctx, rp.id)
+	if dirty == 0 {
+		return nil
 	}
-	return nil
+	if writer := rp.stripes().Writer(); writer.User != 0 && fair.Of(ctx) != writer { // a recall, for example
+		ctx = fair.With(ctx, writer)
+	}
+	return rp.fs.meta.Precede(ctx, rp.id)
 }
 
 // makeDurable returns when the metadata service has durably stored the file's size and names.

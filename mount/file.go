@@ -230,6 +230,9 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 	defer fs.recent.noteChange(in.NodeId)
 	st = fs.withFile("write", cancel, &in.InHeader, in.Fh, func(c *call, f *file) (err error) {
 		c.owner, c.isData = in.LockOwner, in.WriteFlags&fuse.WRITE_CACHE == 0
+		if !c.isData { // the write-back of a mapping names no user
+			c.uid = f.opener
+		}
 		if f.isBuffered(in) {
 			c.bytes, err = writeBuffered(c, f, in, data)
 		} else {

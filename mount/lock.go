@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/internal/base/fair"
 	"rfs/internal/base/pause"
 	"rfs/raftmeta/attr"
 )
@@ -251,7 +252,7 @@ func (fs *fileSystem) unlock(c *call, o lockOwner) {
 
 func (fs *fileSystem) unlockAll(c *call, ino rfs.InodeID, spec attr.LockSpec) {
 	spec.End = math.MaxUint64
-	err := fs.c.Lock(fs.base, ino, spec, false)
+	err := fs.c.Lock(fair.With(fs.base, c.FairKey()), ino, spec, false)
 	if errno, log := Errno(err); log {
 		fs.logs.warn(c, errno, err)
 	}

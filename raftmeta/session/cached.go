@@ -30,7 +30,7 @@ func (c *Client) SettleOthers(ctx context.Context, dir rfs.InodeID) error {
 // Precede waits until the service has the client's earlier changes, so that a file's next bytes cannot survive a crash
 // without them. It need not wait for a file whose creation is unreported, because that is queued behind those changes.
 func (c *Client) Precede(ctx context.Context, ino rfs.InodeID) error {
-	if c = c.For(ino); !c.isNext() && !c.backlog.IsQueued(ino) {
+	if c = c.For(ino); !c.isNext(ctx) && !c.backlog.IsQueued(ino) {
 		if err := c.afterOthers(ctx); err != nil {
 			return err
 		}
@@ -85,25 +85,43 @@ func (c *Client) Reopened(ino rfs.InodeID) { c.For(ino).backlog.Reopened(ino) }
 // file. Overwrite returns the file's new object, whose number also identifies its pack, or 0 if the file must be
 // opened through the service.
 func (c *Client) Overwrite(ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, rfs.InodeID) {
-	if c = c.For(ino); !c.isNext() {
+	return c.OverwriteFor(context.Background(), ino, mode)
+}
+
+// OverwriteFor is Overwrite for the user of a context. It does not wait, and is meant for rfs's own client.
+func (c *Client) OverwriteFor(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, rfs.InodeID) {
+	if c = c.For(ino); !c.isNext(ctx) {
 		return attr.OpenResult{}, 0
 	}
-	return c.names.Editor.Overwrite(ino, mode)
+	res, object := c.names.Editor.Overwrite(ino, mode)
+	if object != 0 {
+		_ = c.used(ctx, nil)
+	}
+	return res, object
 }
 
 // Empty is Overwrite for a file that the session has open for writing. No write or commit may be under way. stripes is
 // attr.CommitSpec.Stripes for the old object. Empty returns false if the file has to be truncated through the service.
 func (c *Client) Empty(ino rfs.InodeID, stripes uint32) (attr.Attr, bool) {
-	if c = c.For(ino); !c.isNext() {
+	return c.EmptyFor(context.Background(), ino, stripes)
+}
+
+// EmptyFor is Empty for the user of a context. It does not wait, and is meant for rfs's own client.
+func (c *Client) EmptyFor(ctx context.Context, ino rfs.InodeID, stripes uint32) (attr.Attr, bool) {
+	if c = c.For(ino); !c.isNext(ctx) {
 		return attr.Attr{}, false
 	}
-	return c.names.Editor.Empty(ino, stripes)
+	a, ok := c.names.Editor.Empty(ino, stripes)
+	if ok {
+		_ = c.used(ctx, nil)
+	}
+	return a, ok
 }
 
 // PrepareOverwrite asks the service for what Overwrite lacks, and reports whether another try is worthwhile.
 func (c *Client) PrepareOverwrite(ctx context.Context, ino rfs.InodeID) bool {
 	c = c.For(ino)
-	waits := !c.isNext()
+	waits := !c.isNext(ctx)
 	return c.afterOthers(ctx) == nil && (c.names.PrepareOverwrite(ctx, ino) || waits)
 }
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/base/fair"
 	"rfs/internal/observe/trace"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -23,6 +24,9 @@ func (c *Client) Open(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode) 
 		return attr.OpenResult{}, inode("open", ino, err)
 	}
 	res, err := c.readerOf(ino).Open(ctx, ino, mode)
+	if c.number != 0 && (mode&attr.OpenWrite != 0 || fair.Of(ctx).User != 0) { // the client itself opens to regain a lease
+		err = c.used(ctx, err)
+	}
 	return res, inode("open", ino, err)
 }
 

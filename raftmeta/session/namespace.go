@@ -110,7 +110,7 @@ func (c *Client) Setattr(ctx context.Context, ino rfs.InodeID, set attr.SetAttr)
 		Commit: c.commitOf(ino, set.Commit), Sparse: set.Size != nil && c.service.Has(placement.Version2),
 	}}}
 	a, err := c.names.Setattr(ctx, cmd)
-	return shown(a), inode("setattr", ino, err)
+	return shown(a), inode("setattr", ino, c.used(ctx, err))
 }
 
 // copyOf returns a copy of an optional value.
@@ -135,7 +135,7 @@ func (c *Client) Create(ctx context.Context, dir rfs.InodeID, n string, spec att
 	op.Mode, op.Umask = c.masked(spec.Mode, spec.Umask)
 	res, err := c.names.Make(ctx, &metapb.Command{Op: &metapb.Command_Create{Create: op}}, op)
 	c.made(&res.Attr)
-	return res, entry("create", dir, n, err)
+	return res, entry("create", dir, n, c.used(ctx, err))
 }
 
 // masked returns the mode and the umask to send. For replicas of release 0.1, which know no umask, it applies the
@@ -163,7 +163,7 @@ func (c *Client) Mknod(ctx context.Context, dir rfs.InodeID, n string, spec attr
 	op.Mode, op.Umask = c.masked(spec.Mode, spec.Umask)
 	res, err := c.names.Make(ctx, &metapb.Command{Op: &metapb.Command_Mknod{Mknod: op}}, op)
 	c.made(&res.Attr)
-	return shown(res.Attr), entry("mknod", dir, n, err)
+	return shown(res.Attr), entry("mknod", dir, n, c.used(ctx, err))
 }
 
 // Mkdir makes a directory.
@@ -196,7 +196,7 @@ func (c *Client) Link(ctx context.Context, ino, dir rfs.InodeID, n string) (attr
 		return attr.Attr{}, entry("link", dir, n, err)
 	}
 	a, err := c.names.Link(ctx, &metapb.Link{Inode: uint64(ino), Parent: uint64(dir), Name: []byte(n)})
-	return a, entry("link", dir, n, err)
+	return a, entry("link", dir, n, c.used(ctx, err))
 }
 
 // Unlink removes the name of a non-directory, and returns the inode's new attributes. An open file lives on without a
@@ -207,7 +207,7 @@ func (c *Client) Unlink(ctx context.Context, dir rfs.InodeID, n string) (attr.At
 		return attr.Attr{}, entry("unlink", dir, n, err)
 	}
 	a, err := c.names.Unlink(ctx, c.removal(ctx, dir, n, false))
-	return a, entry("unlink", dir, n, err)
+	return a, entry("unlink", dir, n, c.used(ctx, err))
 }
 
 // Rmdir removes an empty directory, and returns its last attributes.
@@ -220,7 +220,7 @@ func (c *Client) Rmdir(ctx context.Context, dir rfs.InodeID, n string) (attr.Att
 		return attr.Attr{}, entry("rmdir", dir, n, err)
 	}
 	a, err := c.names.Unlink(ctx, c.removal(ctx, dir, n, true))
-	return a, entry("rmdir", dir, n, err)
+	return a, entry("rmdir", dir, n, c.used(ctx, err))
 }
 
 func (c *Client) removal(ctx context.Context, dir rfs.InodeID, n string, isDir bool) *metapb.Unlink {
@@ -270,7 +270,7 @@ func (c *Client) rename(ctx context.Context, dir rfs.InodeID, n string, newDir r
 		op.Whiteout = &metapb.Mknod{Uid: is.UID, Gid: is.GID}
 	}
 	rep, err := c.names.Rename(ctx, op)
-	return rep, entry("rename", dir, n, err)
+	return rep, entry("rename", dir, n, c.used(ctx, err))
 }
 
 // Readdir returns the entries of a directory that follow cookie (0: from the start), and whether it has reached the
@@ -325,7 +325,7 @@ func (c *Client) Setxattr(ctx context.Context, ino rfs.InodeID, n string, value 
 		return inode("setxattr "+n+" of", ino, err)
 	}
 	err = c.names.Setxattr(ctx, &metapb.Setxattr{Inode: uint64(ino), Name: []byte(n), Value: slices.Clone(value), Flags: uint32(flags)})
-	return inode("setxattr "+n+" of", ino, err)
+	return inode("setxattr "+n+" of", ino, c.used(ctx, err))
 }
 
 // Listxattr returns the names of the extended attributes, in order.
@@ -344,7 +344,7 @@ func (c *Client) Removexattr(ctx context.Context, ino rfs.InodeID, n string) err
 	if err != nil {
 		return inode("removexattr "+n+" of", ino, err)
 	}
-	return inode("removexattr "+n+" of", ino, c.names.Removexattr(ctx, ino, n))
+	return inode("removexattr "+n+" of", ino, c.used(ctx, c.names.Removexattr(ctx, ino, n)))
 }
 
 // Statfs returns the space of the cluster.

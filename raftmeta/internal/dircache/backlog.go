@@ -49,7 +49,8 @@ type Backlog struct {
 
 	overwrites map[rfs.InodeID]uint64 // the number of each file's last overwrite, until the service has accepted it
 
-	authors authors
+	authors    authors
+	dependents dependents
 
 	waiting time.Time   // when DelayNames began to delay the next report
 	packed  uint64      // the number of the last Create of a file in a pack
@@ -95,7 +96,7 @@ const (
 
 func newBacklog(t *trace.Client) *Backlog {
 	return &Backlog{
-		trace: t, delays: new(atomic.Int64),
+		trace: t, delays: new(atomic.Int64), dependents: dependents{},
 		kick: make(chan struct{}, 1), hurry: make(chan struct{}, 1), news: make(chan struct{}),
 		last: map[rfs.InodeID]uint64{}, lost: map[rfs.InodeID]struct{}{}, made: map[rfs.InodeID]*madeFile{},
 		vacated: map[spot]uint64{}, touched: map[rfs.InodeID]*metapb.Command{}, overwrites: map[rfs.InodeID]uint64{},
