@@ -22,7 +22,7 @@ const (
 // awaitLimit waits until `rfs job limit` allows n more bytes. The caller holds no lock and uses no lease yet. The wait
 // does not count towards Config.Soft.
 func (fs *FS) awaitLimit(ctx context.Context, file rfs.InodeID, n int, patience time.Duration) error {
-	if !fs.limits.Any() || n <= 0 {
+	if n <= 0 || !fs.isLimited(ctx) {
 		return nil
 	}
 	either := &pause.Either{First: ctx, Second: fs.ctx}
@@ -32,7 +32,7 @@ func (fs *FS) awaitLimit(ctx context.Context, file rfs.InodeID, n int, patience 
 
 // awaitOwed waits until the write-back of mappings is paid for.
 func (fs *FS) awaitOwed(ctx context.Context, file rfs.InodeID) error {
-	if !fs.limits.Any() {
+	if !fs.isLimited(ctx) {
 		return nil
 	}
 	either := &pause.Either{First: ctx, Second: fs.ctx}

@@ -89,7 +89,8 @@ func (fs *fileSystem) attrTimeout(a *attr.Attr) time.Duration {
 
 // fillEntry writes the reply to a LOOKUP, or to a request that creates a name. kept is how long a delegation allows
 // the kernel to cache the entry.
-func (fs *fileSystem) fillEntry(out *fuse.EntryOut, a *attr.Attr, kept time.Duration) {
+func (fs *fileSystem) fillEntry(out *fuse.EntryOut, dir uint64, name string, a *attr.Attr, kept time.Duration) {
+	fs.spaces.enter(node(dir), name, a)
 	out.NodeId, out.Generation = uint64(a.Inode), 1
 	out.SetEntryTimeout(max(fs.opts.EntryTimeout, kept))
 	out.SetAttrTimeout(max(fs.attrTimeout(a), kept))
@@ -125,7 +126,7 @@ func (fs *fileSystem) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name stri
 	if err != nil {
 		return c.status(err)
 	}
-	fs.fillEntry(out, &a, fs.timesIn(h.NodeId).KeepName(node(h.NodeId), name, &a))
+	fs.fillEntry(out, h.NodeId, name, &a, fs.timesIn(h.NodeId).KeepName(node(h.NodeId), name, &a))
 	fs.sizes.tell(&a, h.Pid)
 	fs.enterDir(h, out, &a)
 	return fuse.OK

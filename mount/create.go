@@ -33,7 +33,7 @@ func (fs *fileSystem) Create(cancel <-chan struct{}, in *fuse.CreateIn, name str
 	fs.retries.end(in.Pid)
 	fs.writers.note(c, a.Inode)
 	fs.moves.Made(in.Pid, a.Inode)
-	fs.fillEntry(&out.EntryOut, &a, 0)
+	fs.fillEntry(&out.EntryOut, in.NodeId, name, &a, 0)
 	fs.sizes.noteAccess(&a)
 	h := &file{File: f, opener: c.user(), closed: fs.times.KeepNew(&a)}
 	if h.closed != nil { // else the kernel asks for the attributes at once, to check permissions

@@ -40,7 +40,7 @@ func (fs *fileSystem) ReadDirPlus(cancel <-chan struct{}, in *fuse.ReadIn, out *
 		}
 		// An entry without attributes is fine: the kernel sends a LOOKUP when it needs them.
 		if a != nil && !(a.IsDir() && fs.nodes.isElsewhere(a.Inode, in.NodeId)) {
-			fs.fillEntry(entry, a, kept)
+			fs.fillEntry(entry, in.NodeId, e.Name, a, kept)
 			fs.enterDir(&in.InHeader, entry, a)
 		}
 		return true

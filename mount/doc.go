@@ -59,6 +59,7 @@
 //	fs.go handles.go                 the state that all handlers share; open files and directories
 //	request.go caller.go             a request's context; interrupts and killed callers
 //	errno.go usage.go                errors as errno; counters by user and operation
+//	spaces.go                        the job for which a request counts
 //
 // Names and attributes:
 //

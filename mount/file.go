@@ -354,7 +354,7 @@ func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *fuse.CopyFileRan
 		if err != nil {
 			return err
 		}
-		c.node = in.NodeIdOut
+		c.node, c.job = in.NodeIdOut, cmp.Or(fs.spaces.jobOf(dst.Inode()), c.job)
 		if err := fs.beforeWrite(c, dst, !isRoot(in.Pid)); err != nil {
 			return err
 		}

@@ -66,6 +66,7 @@ type fileSystem struct {
 	usage   Usage
 	users   threadUsers
 	job     uint32 // the session's, as in fair.Key
+	spaces  spaces
 	writers writers
 	moves   moves.Table
 	readers threadProcesses

@@ -39,7 +39,7 @@ func (fs *fileSystem) mknod(op string, cancel <-chan struct{}, h *fuse.InHeader,
 		return c.pathStatus(err)
 	}
 	fs.writers.note(c, a.Inode)
-	fs.fillEntry(out, &a, 0)
+	fs.fillEntry(out, h.NodeId, name, &a, 0)
 	fs.enterDir(h, out, &a)
 	return fuse.OK
 }
@@ -52,7 +52,7 @@ func (fs *fileSystem) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string,
 	if err != nil {
 		return c.pathStatus(err)
 	}
-	fs.fillEntry(out, &a, 0)
+	fs.fillEntry(out, in.NodeId, name, &a, 0)
 	return fuse.OK
 }
 
@@ -109,6 +109,7 @@ func (fs *fileSystem) remove(op string, cancel <-chan struct{}, h *fuse.InHeader
 func (fs *fileSystem) Forget(id, lookups uint64) {
 	fs.removed.Delete(id)
 	fs.nodes.forget(id, lookups)
+	fs.spaces.forget(node(id), lookups)
 	fs.kept.forget(node(id))
 }
 

@@ -37,6 +37,7 @@ type call struct {
 	node      uint64
 	pid       uint32
 	uid       uint32
+	job       *job // in whose space the inode lies; nil on the mount of one job
 	began     time.Time
 	bytes     int        // file data transferred
 	work      trace.Work // holds the trace id
@@ -80,7 +81,7 @@ func (fs *fileSystem) begin(op string, interrupt <-chan struct{}, h *fuse.InHead
 	if interrupt == nil {
 		base = fs.base
 	}
-	return &call{base: base, fs: fs, op: op, node: h.NodeId, pid: h.Pid, uid: h.Uid, began: time.Now(), work: trace.Work{ID: id}, interrupt: interrupt, retry: fs.retries.pause(h.Pid)}
+	return &call{base: base, fs: fs, op: op, node: h.NodeId, pid: h.Pid, uid: h.Uid, job: fs.spaces.jobOf(node(h.NodeId)), began: time.Now(), work: trace.Work{ID: id}, interrupt: interrupt, retry: fs.retries.pause(h.Pid)}
 }
 
 func (c *call) end() {
@@ -123,7 +124,9 @@ func (c *call) Value(key any) any {
 }
 
 // FairKey implements fair.Source.
-func (c *call) FairKey() fair.Key { return fair.Key{User: fair.User(c.user()), Job: c.fs.job} }
+func (c *call) FairKey() fair.Key {
+	return fair.Key{User: fair.User(c.user()), Job: c.job.keyOr(c.fs.job)}
+}
 
 // jobOf returns the job of a client's session, as in fair.Key.
 func jobOf(meta client.Meta) uint32 {
@@ -145,7 +148,7 @@ func (c *call) countOne(now time.Time, id uint64, bytes int) {
 		took = 0 // waiting for a lock or a change does not count as load
 	}
 	uid := c.user()
-	if n := c.fs.usage.of(uid, c.op); c.byRing {
+	if n := c.fs.usage.in(c.job).of(uid, c.op); c.byRing {
 		n.byRing.add(1, bytes, took)
 	} else {
 		n.byFUSE.add(1, bytes, took)

@@ -93,7 +93,7 @@ func (rs *rings) fence(c *call) error {
 
 // begin is like fileSystem.begin, for a ring request. The call is cancelled with ctx, and thus when the program exits.
 func (rs *rings) begin(ctx context.Context, op string, by hub.Program, f *file) *call {
-	return &call{base: ctx, fs: rs.fs, op: op, node: uint64(f.Inode()), pid: by.PID, uid: by.UID, began: time.Now(), work: trace.Work{ID: rs.fs.trace.Add(1)}, byRing: true}
+	return &call{base: ctx, fs: rs.fs, op: op, node: uint64(f.Inode()), pid: by.PID, uid: by.UID, job: rs.fs.spaces.jobOf(f.Inode()), began: time.Now(), work: trace.Work{ID: rs.fs.trace.Add(1)}, byRing: true}
 }
 
 // refusal returns the code with which a ring request must be rejected, or 0. A request is rejected if the open mode

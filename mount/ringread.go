@@ -25,7 +25,7 @@ func (rs *rings) Read(ctx context.Context, by hub.Program, ops []hub.Op) {
 	fileOf := func(i int) *file { return ops[i].File.(*file) } //nolint:forcetypeassert // ioctl binds nothing else
 	c := rs.begin(ctx, "read", by, fileOf(0))
 	rs.fs.c.TryReads(c, len(ops), func(i int) (*resume.File, []byte, int64) {
-		if f := fileOf(i); f.refusal(&ops[i], unix.O_RDONLY) == 0 {
+		if f := fileOf(i); f.refusal(&ops[i], unix.O_RDONLY) == 0 && rs.fs.spaces.jobOf(f.Inode()).keyOr(0) == c.job.keyOr(0) {
 			return f.File, ops[i].Bytes, ops[i].Offset
 		}
 		return nil, nil, 0

@@ -13,7 +13,34 @@ import (
 
 // Usage counts requests by user and operation, for the statistics of jobs. Counting takes no lock and allocates
 // nothing, unless a user or an operation is new.
-type Usage struct{ users table[uint32, userUsage] }
+type Usage struct {
+	users table[uint32, userUsage]
+	jobs  table[string, jobUsage] // the requests in the spaces of jobs, which users leaves out
+
+	mu   sync.Mutex // for those who read the sums
+	past userUsage  // the bytes of the jobs that have been dropped, so that no metric falls
+}
+
+type jobUsage struct {
+	Usage
+	calls uint64    // at the last Counts
+	since time.Time // when Counts first saw that number
+}
+
+// jobTime is how long the sums of an idle job are kept. By then they have long been reported.
+const jobTime = 10 * time.Minute
+
+// in returns the sums of a job, or u itself for nil.
+func (u *Usage) in(j *job) *Usage {
+	if j == nil {
+		return u
+	}
+	x := u.jobs.get(j.name)
+	if x == nil {
+		x = u.jobs.insert(j.name)
+	}
+	return &x.Usage
+}
 
 type userUsage struct{ ops table[string, opUsage] }
 
@@ -87,6 +114,14 @@ func (t *table[K, V]) insert(k K) *V {
 	return m[k]
 }
 
+func (t *table[K, V]) remove(k K) {
+	t.grow.Lock()
+	defer t.grow.Unlock()
+	m := maps.Clone(t.all())
+	delete(m, k)
+	t.m.Store(&m)
+}
+
 // threadUsers remembers the users of threads. On a mount that can be idmapped, most requests name only their thread,
 // and a look into /proc costs as much as a small read.
 type threadUsers [1024]atomic.Pointer[threadUser]
@@ -122,13 +157,38 @@ func (us *threadUsers) of(uid, tid uint32, now time.Time) uint32 {
 	return u.uid
 }
 
-// Counts returns the totals so far, by user and operation, and separately for FUSE and rings.
-func (u *Usage) Counts() (out []attr.OpCount) {
+// Counts returns the totals so far, by job, user and operation, and separately for FUSE and rings. It drops those of a
+// job that has been idle for 10 minutes.
+func (u *Usage) Counts() []attr.OpCount {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	out := u.countsFor("")
+	for name, x := range u.jobs.all() {
+		counts, calls := x.countsFor(name), uint64(0)
+		for _, n := range counts {
+			calls += n.Calls
+		}
+		if calls != x.calls || calls == 0 {
+			x.calls, x.since = calls, time.Now()
+		}
+		if time.Since(x.since) < jobTime {
+			out = append(out, counts...)
+			continue
+		}
+		u.jobs.remove(name)
+		for _, op := range measuredOps {
+			x.addBytes(op, u.past.ops.insert(op))
+		}
+	}
+	return out
+}
+
+func (u *Usage) countsFor(job string) (out []attr.OpCount) {
 	for uid, u := range u.users.all() {
 		for op, n := range u.ops.all() {
 			for way, n := range map[string]*opSums{"": &n.byFUSE, "ring": &n.byRing} {
 				if calls := n.calls.Load(); calls > 0 {
-					out = append(out, attr.OpCount{UID: uid, Op: op, Way: way, Calls: uint64(calls), Bytes: uint64(n.bytes.Load()), Time: time.Duration(n.time.Load())})
+					out = append(out, attr.OpCount{UID: uid, Op: op, Way: way, For: job, Calls: uint64(calls), Bytes: uint64(n.bytes.Load()), Time: time.Duration(n.time.Load())})
 				}
 			}
 		}
@@ -136,17 +196,34 @@ func (u *Usage) Counts() (out []attr.OpCount) {
 	return out
 }
 
+var measuredOps = [...]string{"read", "write"}
+
 // measure emits the bytes read and written through FUSE and through rings.
 func (u *Usage) measure(emit metrics.Emit) {
-	for _, op := range []string{"read", "write"} {
-		var byFUSE, byRing int64
-		for _, x := range u.users.all() {
-			if n := x.ops.get(op); n != nil {
-				byFUSE, byRing = byFUSE+n.byFUSE.bytes.Load(), byRing+n.byRing.bytes.Load()
-			}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for _, op := range measuredOps {
+		var sum opUsage
+		u.addBytes(op, &sum)
+		emit("rfs_mount_bytes_total", float64(sum.byFUSE.bytes.Load()), "fuse", op)
+		emit("rfs_mount_bytes_total", float64(sum.byRing.bytes.Load()), "ring", op)
+	}
+}
+
+// addBytes adds the bytes of an operation to sum, for all users and jobs.
+func (u *Usage) addBytes(op string, sum *opUsage) {
+	add := func(x *userUsage) {
+		if n := x.ops.get(op); n != nil {
+			sum.byFUSE.bytes.Add(n.byFUSE.bytes.Load())
+			sum.byRing.bytes.Add(n.byRing.bytes.Load())
 		}
-		emit("rfs_mount_bytes_total", float64(byFUSE), "fuse", op)
-		emit("rfs_mount_bytes_total", float64(byRing), "ring", op)
+	}
+	add(&u.past)
+	for _, x := range u.users.all() {
+		add(x)
+	}
+	for _, x := range u.jobs.all() {
+		x.addBytes(op, sum)
 	}
 }
 

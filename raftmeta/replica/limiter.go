@@ -42,6 +42,25 @@ type limitSet struct {
 	of    map[fair.Key]*limit
 	users []fair.Key // sorted
 	stamp uint64     // of the users' limits
+
+	// jobs has all limited jobs, sorted, if they fit into an answer. Sessions without a job then know each limit before
+	// they begin to work in that space.
+	jobs      []fair.Key
+	jobsStamp uint64
+}
+
+// listJobs sets jobs and jobsStamp.
+func (set *limitSet) listJobs() {
+	room := gatewayBytes
+	for k, x := range set.of {
+		if k.Job != 0 {
+			set.jobs, set.jobsStamp, room = append(set.jobs, k), set.jobsStamp+x.stamp, room-limitBytes-len(x.GetJob())
+		}
+	}
+	if room < 0 {
+		set.jobs, set.jobsStamp = nil, 0
+	}
+	slices.SortFunc(set.jobs, func(a, b fair.Key) int { return cmp.Compare(a.Job, b.Job) })
 }
 
 // A limit lasts until its rates change.
@@ -83,6 +102,7 @@ func (lm *limiter) follow(ended []rfs.SessionID) {
 		}
 	}
 	slices.SortFunc(set.users, func(a, b fair.Key) int { return cmp.Compare(a.User, b.User) })
+	set.listJobs()
 	lm.now.Store(set)
 	for k, x := range old.of {
 		if set.of[k] != x {
@@ -92,6 +112,8 @@ func (lm *limiter) follow(ended []rfs.SessionID) {
 	}
 	if set.stamp != old.stamp {
 		lm.news.wakeAll()
+	} else if set.jobsStamp != old.jobsStamp {
+		lm.news.wake(0)
 	}
 }
 
@@ -192,13 +214,13 @@ func (lm *limiter) partsOf(m *metapb.EventsRequest) (parts []*metapb.RateLimit, 
 	return parts, stamp
 }
 
-// likelyClients is on how many clients a user is expected to begin at once.
+// likelyClients is on how many clients a user, or a job without mounts of its own, is expected to begin at once.
 const likelyClients = 16
 
 // clientsOf estimates among how many clients a bandwidth must be divided before they have reported.
 func (lm *limiter) clientsOf(x *limit) int {
-	if x.GetJob() != "" {
-		return lm.st.JobClients()[x.GetJob()]
+	if n := lm.st.JobClients()[x.GetJob()]; x.GetJob() != "" && n > 0 {
+		return n
 	}
 	return min(lm.st.Summary().Sessions, likelyClients)
 }
@@ -208,7 +230,8 @@ func (lm *limiter) clientsOf(x *limit) int {
 const gatewayBytes, limitBytes = 1024, 24
 
 // concern returns the keys of the limits that a session must know: those of all users, that of its own job, and those
-// of the jobs for which it has worked as a gateway. The stamp covers the first two kinds.
+// of the jobs for which it may work as a gateway or a common mount. If these are too many, it gets those for which it has
+// reported work, and the stamp leaves them out.
 func (lm *limiter) concern(set *limitSet, m *metapb.EventsRequest, own fair.Key) (keys []fair.Key, stamp uint64) {
 	if k := (fair.Key{Job: own.Job}); set.of[k] != nil {
 		return append(slices.Clip(set.users), k), set.stamp + set.of[k].stamp
@@ -229,6 +252,9 @@ func (lm *limiter) concern(set *limitSet, m *metapb.EventsRequest, own fair.Key)
 	}
 	if len(keys) > 0 {
 		lm.gateways[id] = keys
+	}
+	if own.Job == 0 && set.jobs != nil {
+		return slices.Concat(set.users, set.jobs), set.stamp + set.jobsStamp
 	}
 	return slices.Concat(set.users, keys), set.stamp
 }

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"fmt"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -137,4 +138,29 @@ func testBandwidthIsSplitByDemand(t *testing.T) {
 	want(3*time.Second, 90, 0, 10, 0)
 	metatest.Must[attr.RateLimit](t)(admin.LimitJob(c.Ctx(), "storm", nil, new(int64(0))))
 	want(2*step, 200, 0, 10, 0)
+}
+
+func TestACommonMountKnowsTheLimitsOfJobs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := began(t, 1, nil)
+		cl := c.session(attr.Events{})
+		limit := func(job string) {
+			jobOf(t)(cl.CreateJob(c.Ctx(), attr.JobSpec{Name: job}))
+			metatest.Must[attr.RateLimit](t)(cl.LimitJob(c.Ctx(), job, nil, new(int64(1000))))
+		}
+		want := func(job string, after time.Duration) {
+			t.Helper()
+			time.Sleep(after)
+			if _, limited := cl.IsLimited(fair.With(c.Ctx(), fair.Key{Job: fair.Job(job)})); !limited {
+				t.Errorf("the limit of job %s is not known after %v", job, after)
+			}
+		}
+		limit("first")
+		want("first", 100*time.Millisecond)
+		for i := range gatewayBytes / limitBytes {
+			limit(fmt.Sprint(i))
+		}
+		cl.CountBy(func() []attr.OpCount { return []attr.OpCount{{Op: "write", For: "7", Calls: 1, Bytes: 1}} })
+		want("7", 5*time.Second)
+	})
 }

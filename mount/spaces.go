@@ -1,0 +1,90 @@
+package mount
+
+import (
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"rfs"
+	"rfs/internal/base/fair"
+	"rfs/raftmeta/attr"
+)
+
+// spaces knows in which job's space the kernel's inodes lie, on a mount that serves all jobs of a node. A call counts
+// for that job in limits, fair shares and statistics.
+//
+// The kernel reaches every inode through its parent. So a directory in /jobs that has a quota is taken for the space of
+// the job with its name, and each entry inherits the job of its directory. That costs no request, and also covers inner
+// quotas and other metadata groups. The zero value is ready.
+type spaces struct {
+	dir    atomic.Uint64 // the inode of /jobs; 0 until a program has looked it up
+	shards [64]struct {
+		sync.RWMutex
+		of map[rfs.InodeID]inSpace
+	}
+}
+
+// A job never changes.
+type job struct {
+	name string
+	key  uint32 // as in fair.Key
+}
+
+// keyOr returns the job's key, or other if j is nil.
+func (j *job) keyOr(other uint32) uint32 {
+	if j == nil {
+		return other
+	}
+	return j.key
+}
+
+type inSpace struct {
+	job     *job   // nil if the inode has been moved out
+	lookups uint64 // the kernel's lookup count, which FORGET lowers
+}
+
+// jobsDir is the name of the directory of all spaces, in the root directory.
+const jobsDir = "jobs"
+
+// jobOf returns the job in whose space an inode lies, or nil.
+func (ss *spaces) jobOf(ino rfs.InodeID) *job {
+	if ss.dir.Load() == 0 {
+		return nil
+	}
+	s := &ss.shards[uint64(ino)%uint64(len(ss.shards))]
+	s.RLock()
+	defer s.RUnlock()
+	return s.of[ino].job
+}
+
+// enter notes an entry of dir that the kernel is about to get.
+func (ss *spaces) enter(dir rfs.InodeID, name string, a *attr.Attr) {
+	if dir == rfs.RootInode && name == jobsDir {
+		ss.dir.Store(uint64(a.Inode))
+	}
+	j := ss.jobOf(dir)
+	if uint64(dir) == ss.dir.Load() && a.Account == a.Inode && attr.CheckJobName(name) == nil {
+		j = &job{strings.Clone(name), fair.Job(name)}
+	}
+	if j == nil && ss.jobOf(a.Inode) == nil {
+		return
+	}
+	s := &ss.shards[uint64(a.Inode)%uint64(len(ss.shards))]
+	s.Lock()
+	defer s.Unlock()
+	if s.of == nil {
+		s.of = map[rfs.InodeID]inSpace{}
+	}
+	s.of[a.Inode] = inSpace{j, s.of[a.Inode].lookups + 1}
+}
+
+func (ss *spaces) forget(ino rfs.InodeID, lookups uint64) {
+	s := &ss.shards[uint64(ino)%uint64(len(ss.shards))]
+	s.Lock()
+	defer s.Unlock()
+	if x := s.of[ino]; x.lookups > lookups {
+		s.of[ino] = inSpace{x.job, x.lookups - lookups}
+	} else {
+		delete(s.of, ino)
+	}
+}
