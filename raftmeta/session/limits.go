@@ -110,6 +110,10 @@ func (c *Client) IsLimited(ctx context.Context) (ops, bandwidth bool) {
 	return slices.ContainsFunc(c.limits.ops, covers), slices.ContainsFunc(c.limits.parts, covers)
 }
 
+// Debt reports whether the requests of a context are limited. await is nil unless they have run ahead of the limit. It
+// waits until the limit has caught up, or the context ends. Debt is meant for rfs's own mount.
+func (c *Client) Debt(ctx context.Context) (await func(), limited bool) { return c.service.Debt(ctx) }
+
 func (c *Client) setLimits(all []*metapb.RateLimit) {
 	var ops, parts []fair.Limit
 	for _, x := range all {
@@ -125,6 +129,7 @@ func (c *Client) setLimits(all []*metapb.RateLimit) {
 		}
 	}
 	c.groups.setLimited(ops)
+	c.service.SetLimited(ops)
 	c.limits.mu.Lock()
 	defer c.limits.mu.Unlock()
 	if !slices.Equal(parts, c.limits.parts) && c.limits.changed != nil {

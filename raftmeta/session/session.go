@@ -287,6 +287,7 @@ func (c *Client) mapChanged(ctx context.Context, s *session, e rfs.Epoch) {
 // event answers a recall.
 func (c *Client) event(ctx context.Context, s *session, e *metapb.Event) {
 	if r, known := recallOf(s.id, e); known {
+		defer c.service.Answering()()
 		if err := c.answerRecall(ctx, &s.events, r); err != nil && ctx.Err() == nil {
 			c.log.Warn("event not acknowledged", "session", s.id, "event", e.GetNumber(), "err", err)
 		}

@@ -26,7 +26,7 @@ var Urgent = Key{Job: ^uint32(0)}
 func User(uid uint32) uint32 { return uid + 1 }
 
 // UID returns the uid of the key's user, if that is known.
-func (k Key) UID() (uid uint32, known bool) { return k.User - 1, k.User != 0 }
+func (k Key) UID() (uid uint32, known bool) { return k.User - 1, k.User != 0 && k.User != paidUser }
 
 // Job returns the Key.Job of a job's name, or 0 for the empty name. It is the name's FNV-1a hash, and a part of the
 // wire protocol. Two jobs of one user with the same hash merely share one part.

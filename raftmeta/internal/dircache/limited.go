@@ -14,7 +14,7 @@ import (
 //
 // A call often waits for another call's query, such as the listing of a directory, because that is cheaper than asking
 // itself. Under a limit that query may queue for minutes behind the other requests of its user. So a call does not wait
-// like this while a query is under way for a limit that is not its own.
+// like this while a query is under way for a limit that is not its own, or for any limit if it is a fair.Debtor.
 type limitedQueries struct {
 	Service
 	backlog *Backlog
@@ -69,7 +69,7 @@ func (lq *limitedQueries) untilOther(ctx context.Context) <-chan struct{} {
 	lq.mu.Lock()
 	defer lq.mu.Unlock()
 	for l := range lq.under {
-		if !slices.Contains(own, l) {
+		if !slices.Contains(own, l) || fair.MayOwe(ctx) {
 			return nil
 		}
 	}

@@ -57,7 +57,7 @@ func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *me
 	if err := s.join(ctx, 0); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithCancelCause(s.withKey(ctx, req))
+	ctx, cancel := context.WithCancelCause(s.withKey(s.charge(ctx, req), req))
 	defer cancel(nil)
 	defer context.AfterFunc(s.ctx, func() { cancel(transport.ErrClosed) })()
 	answered := func() {}

@@ -63,6 +63,8 @@ type Service struct {
 	maps      mapCache
 	followers followers
 	shares    shares
+	debts     debts
+	recalls   recalls
 	lease     atomic.Pointer[lease] // nil: no session is open
 	lockWaits chan struct{}         // semaphore for MaxLockWaits
 	truncated atomic.Pointer[func(clock uint64)]
