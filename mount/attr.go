@@ -128,7 +128,9 @@ func (fs *fileSystem) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name stri
 	}
 	fs.fillEntry(out, h.NodeId, name, &a, fs.timesIn(h.NodeId).KeepName(node(h.NodeId), name, &a))
 	fs.sizes.tell(&a, h.Pid)
-	fs.enterDir(h, out, &a)
+	if fs.enterDir(h, out, &a); c.owes {
+		fs.foundInDebt(c, out)
+	}
 	return fuse.OK
 }
 
@@ -137,10 +139,12 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 		fs.nodes.arrived(in.NodeId)
 	}
 	a, ok := fs.recent.useAttr(in.Pid, node(in.NodeId))
+	owes := false
 	// A GETATTR with a handle comes from lseek(2) or read(2), so it cannot reuse the result of a LOOKUP.
 	if handle := in.Flags()&fuse.FUSE_GETATTR_FH != 0; !ok || handle || fs.endangersWrite(&a) {
 		c := fs.begin("getattr", cancel, &in.InHeader)
 		defer c.end()
+		owes = c.owes
 		fs.sizes.ask(node(in.NodeId), in.Pid)
 		var err error
 		if a, err = fs.c.Getattr(c, node(in.NodeId)); isGone(err) && fs.lastAttr(&in.InHeader, &out.Attr) {
@@ -163,7 +167,7 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 	fs.tellAttr(&out.Attr, &a)
 	if !a.IsDir() {
 		out.SetTimeout(max(fs.attrTimeout(&a), fs.times.KeepAttr(&a)))
-	} else if !fs.nodes.noteAttr(in.NodeId, &out.Attr) {
+	} else if !fs.nodes.noteAttr(in.NodeId, &out.Attr) || owes {
 		out.SetTimeout(0) // the next thread that finds the directory has to send a GETATTR, too
 	} else if old, root := fs.mtimeMayAge(&a); old && root { // no LOOKUP refreshes the root's attributes
 		out.SetTimeout(fs.opts.AttrTimeout)

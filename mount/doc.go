@@ -60,6 +60,7 @@
 //	request.go caller.go             a request's context; interrupts and killed callers
 //	errno.go usage.go                errors as errno; counters by user and operation
 //	spaces.go                        the job for which a request counts
+//	limited.go debts.go              where a request waits for a limit
 //
 // Names and attributes:
 //

@@ -189,6 +189,7 @@ func (fs *fileSystem) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte, 
 	defer fs.pins.EndRead(fs.pins.BeginRead())
 	if off := int64(in.Offset); forCache {
 		defer fs.pages.buffered.endMove(fs.pages.buffered.beginMove(pageSpan{f.Inode(), off, int64(len(buf))}))
+		c.fills = f.kept
 		setOnce(&f.kept.read)
 		f.kept.notePages()
 		f.kept.habit.notePages(len(buf), f.direct)

@@ -72,6 +72,7 @@ type fileSystem struct {
 	readers threadProcesses
 	callers callers
 	limited limitedCalls
+	debtors debtors
 	retries retries
 	nodes   dirNodes
 	// removed maps node ids to the last attr.Attr of inodes that this mount has removed, until the kernel forgets

@@ -35,6 +35,15 @@ const (
 // limitedMeta is a metadata client that knows of limits.
 type limitedMeta interface {
 	IsLimited(context.Context) (ops, bandwidth bool)
+	Debt(context.Context) (await func(), limited bool)
+}
+
+// hasBandwidth reports whether a limit of bandwidth applies to a call.
+func (l *limitedCalls) hasBandwidth(c *call) (limited bool) {
+	if l.meta != nil {
+		_, limited = l.meta.IsLimited(c)
+	}
+	return limited
 }
 
 // open opens the controls of a connection. Without fusectl the kernel's number of places stays as it is.
@@ -62,10 +71,7 @@ func (l *limitedCalls) close() {
 // watch is called when a call has waited for watchAfter. If it is a limited READ or WRITE, watch returns when it has
 // ended or been interrupted.
 func (l *limitedCalls) watch(c *call) {
-	if !c.isData || l.meta == nil {
-		return
-	}
-	if _, limited := l.meta.IsLimited(c); !limited {
+	if !c.isData || !l.hasBandwidth(c) {
 		return
 	}
 	l.add(1)

@@ -67,6 +67,8 @@ func (fs *fileSystem) usesPageCache(c *call, f *file, flags uint32) bool {
 		return false
 	case f.kept.mappable.Load() > 0: // a READ of pages would turn these handles into writers (upgrades.go)
 		return false
+	case f.kept.users.several.Load() && fs.limited.hasBandwidth(c): // a READ of pages would not wait (debts.go)
+		return false
 	case habit.wantsPages.Load() || f.kept.cached.Load() > 0:
 		return true
 	case size <= trialBytes && (habit.read.Load() > 0 || fs.trials.begin(&f.trial, size)):

@@ -48,6 +48,8 @@ type call struct {
 	isFlush   bool
 	isData    bool                    // a READ or WRITE that a bandwidth limit may delay
 	byRing    bool                    // it came through a ring, not through FUSE
+	owes      bool                    // its user or job was in debt when it began (debts.go)
+	fills     *keptFile               // the file whose cached pages a READ fills; or nil
 	retry     *retry                  // the thread's retry, whose clock this call has paused; or nil
 	owner     uint64                  // the process's lock owner number; 0 if unknown
 	waits     atomic.Pointer[waiting] // nil until the call first waits or ends
@@ -73,15 +75,17 @@ var neverWaited = func() *waiting {
 	return w
 }()
 
-// begin starts a call, and the caller must defer its end. If interrupt is nil, no program waits for the call, and an
-// unmount does not cancel it.
+// begin starts a call, which may wait for a limit, and the caller must defer its end. If interrupt is nil, no
+// program waits for the call, and an unmount does not cancel it.
 func (fs *fileSystem) begin(op string, interrupt <-chan struct{}, h *fuse.InHeader) *call {
 	fs.recent.dropAttr(h.Pid)
 	id, base := fs.trace.Add(1), fs.calls.Any()
 	if interrupt == nil {
 		base = fs.base
 	}
-	return &call{base: base, fs: fs, op: op, node: h.NodeId, pid: h.Pid, uid: h.Uid, job: fs.spaces.jobOf(node(h.NodeId)), began: time.Now(), work: trace.Work{ID: id}, interrupt: interrupt, retry: fs.retries.pause(h.Pid)}
+	c := &call{base: base, fs: fs, op: op, node: h.NodeId, pid: h.Pid, uid: h.Uid, job: fs.spaces.jobOf(node(h.NodeId)), began: time.Now(), work: trace.Work{ID: id}, interrupt: interrupt, retry: fs.retries.pause(h.Pid)}
+	fs.payDebt(c)
+	return c
 }
 
 func (c *call) end() {

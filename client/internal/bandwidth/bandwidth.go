@@ -24,6 +24,9 @@ import (
 // burst bounds what an unused bucket accumulates: the bytes that its limit allows in this time.
 const burst = 100 * time.Millisecond
 
+// askEvery is how often a waiting call looks whether others need what it holds (fair.Debtor).
+const askEvery = 50 * time.Millisecond
+
 // Limits are the limits of one client. The zero value has none. Its methods may be called from any goroutine.
 type Limits struct {
 	// Advance is the fraction of its bytes that a call pays before it begins. Each client should draw its own. Otherwise
@@ -167,9 +170,10 @@ func (l *Limits) await(ctx context.Context, tickets []ticket, file rfs.InodeID, 
 	}()
 	for now := began; err == nil; now = time.Now() {
 		wait := min(timeLeft(queued, now), patience-now.Sub(began))
-		if wait <= 0 || slices.Contains(l.exempt, file) {
+		if wait <= 0 || slices.Contains(l.exempt, file) || fair.MayOwe(ctx) {
 			return nil
 		}
+		wait = min(wait, askEvery)
 		if l.changed == nil {
 			l.changed = make(chan struct{})
 		}

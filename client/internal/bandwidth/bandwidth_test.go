@@ -125,3 +125,22 @@ func TestASyncPaysForWriteBack(t *testing.T) {
 		}
 	})
 }
+
+// neededFrom is a fair.Debtor whose pages others need from some time on.
+type neededFrom struct{ time.Time }
+
+func (n neededFrom) MayOwe() bool { return time.Now().After(n.Time) }
+
+func TestTheNextCallWaitsForOneThatOthersNeed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, began := Limits{Advance: 1}, time.Now()
+		l.Set([]fair.Limit{{User: 1, Bandwidth: 100}})
+		needed := context.WithValue(t.Context(), fair.ContextKey{}, neededFrom{began.Add(time.Second)})
+		for i, ctx := range []context.Context{needed, t.Context()} {
+			l.Await(ctx, fair.Key{User: 1}, 1, 1000, time.Hour)
+			if got := time.Since(began).Round(time.Second).Seconds(); got != []float64{1, 20}[i] {
+				t.Errorf("call %d begins after %v s", i, got)
+			}
+		}
+	})
+}

@@ -1,0 +1,64 @@
+package mount
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"rfs/internal/base/fair"
+	"rfs/raftmeta/attr"
+)
+
+// indebted is a metadata client whose callers are always in debt.
+type indebted struct {
+	limitedMeta
+	waited bool
+}
+
+func (m *indebted) Debt(context.Context) (func(), bool) { return func() { m.waited = true }, true }
+
+// A request is written as its operation and its inode, or the inode that it finds. Capitals are directories, and "!"
+// marks a wait.
+func TestAThreadPaysItsDebtOutsideTheLocksOfTheKernel(t *testing.T) {
+	for what, requests := range map[string]string{
+		"rename":      "lookup:A getattr:A! lookup:B getattr:B! lookup:f lookup:g getattr:A getattr:B rename:A",
+		"renameat":    "getattr:A! getattr:B lookup:f lookup:g getattr:A rename:A getattr:A!",
+		"a directory": "getattr:A! lookup:C lookup:g getattr:A getattr:B getattr:C rename:A",
+		"create":      "getattr:A! lookup:f getattr:A create:A write:f flush:f getattr:A!",
+		"misses":      strings.Repeat("lookup:f getattr:A ", longestCall/2) + "lookup:f getattr:A!",
+		"a listing":   strings.Repeat("readdir:A ", maxAhead) + "readdir:A!",
+	} {
+		fs, meta := newFileSystem(t.Context(), Config{}), new(indebted)
+		fs.limited.meta = meta
+		for i, request := range strings.Fields(requests) {
+			op, name, _ := strings.Cut(request, ":")
+			meta.waited = false
+			c := fs.begin(op, nil, &fuse.InHeader{NodeId: uint64(name[0])})
+			if meta.waited != strings.HasSuffix(name, "!") || fair.MayOwe(c) == (op == "write" || op == "flush") {
+				t.Errorf("%s, request %d, %s: waited %v, may owe %v", what, i, request, meta.waited, fair.MayOwe(c))
+			}
+			if op == "lookup" && name < "a" {
+				fs.foundInDebt(c, &fuse.EntryOut{NodeId: c.node, Attr: fuse.Attr{Mode: attr.TypeDir}})
+			}
+		}
+	}
+}
+
+func TestPagesDoNotWaitWhileAnotherUserHasTheFileOpen(t *testing.T) {
+	fs := newFileSystem(t.Context(), Config{})
+	handles := []*file{{opener: 1}, {opener: 1}, {opener: 2}, {opener: 2}}
+	for i, h := range handles {
+		fs.kept.open(5, h, 0, 0)
+		if got := (&call{op: "read", fills: h.kept}).MayOwe(); got != (i >= 2) {
+			t.Errorf("after open %d: %v", i, got)
+		}
+	}
+	for i, h := range handles {
+		fs.kept.beginClose(h)
+		if got := (&call{op: "read", fills: h.kept}).MayOwe(); got != (i == 0) {
+			t.Errorf("after close %d: %v", i, got)
+		}
+	}
+}
