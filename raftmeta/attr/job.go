@@ -50,6 +50,8 @@ type JobSpace struct {
 
 	Group  uint32 `json:"group,omitempty"`  // the Raft group that has its directory
 	Spread bool   `json:"spread,omitempty"` // as in Birth
+	// MostInGroup is the most of Used.Files that one group has, if the space is spread. It is 0 if that is not known.
+	MostInGroup int64 `json:"most_files_in_a_group,omitempty"`
 	// Unanswered says that this group has not answered, so that Used and Flow are not known.
 	Unanswered bool `json:"unanswered,omitempty"`
 	// Spared is the time before which no sweep may end the space, because it stems from recovered metadata.
@@ -63,6 +65,7 @@ func JobFromPB(x *metapb.Job) JobSpace {
 		UID: x.GetUid(), GID: x.GetGid(), Pool: rfs.PoolID(x.GetPool()), Created: time.Unix(0, x.GetMade()),
 		Force: x.GetForce(), Mounts: int(x.GetMounts()), Removed: x.GetRemoved(), Spread: x.GetSpread(),
 		Limit: Quota{x.GetLimitBytes(), x.GetLimitFiles()}, Used: Quota{x.GetUsedBytes(), x.GetUsedFiles()},
+		MostInGroup: x.GetMostInGroup(),
 	}
 	if f := x.GetFlow(); f != nil {
 		j.Flow = Flow{f.GetReads(), f.GetRead(), f.GetFetched(), f.GetWrites(), f.GetWritten(), f.GetStored()}

@@ -146,6 +146,7 @@ type Birth struct {
 	Group         *uint32                `protobuf:"varint,1,opt,name=group,proto3,oneof" json:"group,omitempty"` // none: that of its parent, unless the leader chooses one
 	Spread        bool                   `protobuf:"varint,2,opt,name=spread,proto3" json:"spread,omitempty"`     // the directories that are made directly in it are born in different groups
 	Loads         []*GroupLoad           `protobuf:"bytes,3,rep,name=loads,proto3" json:"loads,omitempty"`        // to CreateJob the leader adds the groups that take spaces
+	Beside        uint64                 `protobuf:"varint,4,opt,name=beside,proto3" json:"beside,omitempty"`     // the directory that the client has last made in this parent. Only the leader reads it; since version 9
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -199,6 +200,13 @@ func (x *Birth) GetLoads() []*GroupLoad {
 		return x.Loads
 	}
 	return nil
+}
+
+func (x *Birth) GetBeside() uint64 {
+	if x != nil {
+		return x.Beside
+	}
+	return 0
 }
 
 type GroupLoad struct {
@@ -618,7 +626,8 @@ type Job struct {
 	LimitFiles    int64  `protobuf:"varint,15,opt,name=limit_files,json=limitFiles,proto3" json:"limit_files,omitempty"`
 	UsedBytes     int64  `protobuf:"varint,16,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
 	UsedFiles     int64  `protobuf:"varint,17,opt,name=used_files,json=usedFiles,proto3" json:"used_files,omitempty"`
-	Flow          *Flow  `protobuf:"bytes,18,opt,name=flow,proto3" json:"flow,omitempty"` // since the leader leads
+	Flow          *Flow  `protobuf:"bytes,18,opt,name=flow,proto3" json:"flow,omitempty"`                                     // since the leader leads
+	MostInGroup   int64  `protobuf:"varint,21,opt,name=most_in_group,json=mostInGroup,proto3" json:"most_in_group,omitempty"` // the most of used_files that one Raft group has
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -793,6 +802,13 @@ func (x *Job) GetFlow() *Flow {
 	return nil
 }
 
+func (x *Job) GetMostInGroup() int64 {
+	if x != nil {
+		return x.MostInGroup
+	}
+	return 0
+}
+
 // Flow compares the bytes that programs used in the files of an account with those that clients moved for them (attr.Flow).
 type Flow struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -895,7 +911,7 @@ type OpCount struct {
 	Bytes         uint64                 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Time          int64                  `protobuf:"varint,5,opt,name=time,proto3" json:"time,omitempty"` // ns, of all calls
 	Way           string                 `protobuf:"bytes,6,opt,name=way,proto3" json:"way,omitempty"`    // "ring", "s3", or "copy" for rfs put and get; empty: FUSE. A report may have an operation once for each way
-	Job           string                 `protobuf:"bytes,7,opt,name=job,proto3" json:"job,omitempty"`    // for which a gateway has worked; empty: that of the session
+	Job           string                 `protobuf:"bytes,7,opt,name=job,proto3" json:"job,omitempty"`    // in whose space a gateway or a common mount has worked; empty: that of the session
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1211,11 +1227,12 @@ const file_raftmeta_metapb_job_proto_rawDesc = "" +
 	"\x05bytes\x18\b \x01(\x03R\x05bytes\x12\x14\n" +
 	"\x05files\x18\t \x01(\x03R\x05files\x12'\n" +
 	"\x05birth\x18\n" +
-	" \x01(\v2\x11.rfs.metapb.BirthR\x05birth\"q\n" +
+	" \x01(\v2\x11.rfs.metapb.BirthR\x05birth\"\x89\x01\n" +
 	"\x05Birth\x12\x19\n" +
 	"\x05group\x18\x01 \x01(\rH\x00R\x05group\x88\x01\x01\x12\x16\n" +
 	"\x06spread\x18\x02 \x01(\bR\x06spread\x12+\n" +
-	"\x05loads\x18\x03 \x03(\v2\x15.rfs.metapb.GroupLoadR\x05loadsB\b\n" +
+	"\x05loads\x18\x03 \x03(\v2\x15.rfs.metapb.GroupLoadR\x05loads\x12\x16\n" +
+	"\x06beside\x18\x04 \x01(\x04R\x06besideB\b\n" +
 	"\x06_group\";\n" +
 	"\tGroupLoad\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x18\n" +
@@ -1244,7 +1261,7 @@ const file_raftmeta_metapb_job_proto_rawDesc = "" +
 	"ListLimits\"6\n" +
 	"\bListJobs\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
-	"\x06spaces\x18\x02 \x03(\x04R\x06spaces\"\xef\x03\n" +
+	"\x06spaces\x18\x02 \x03(\x04R\x06spaces\"\x93\x04\n" +
 	"\x03Job\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05label\x18\x02 \x01(\tR\x05label\x12\x14\n" +
@@ -1270,7 +1287,8 @@ const file_raftmeta_metapb_job_proto_rawDesc = "" +
 	"used_bytes\x18\x10 \x01(\x03R\tusedBytes\x12\x1d\n" +
 	"\n" +
 	"used_files\x18\x11 \x01(\x03R\tusedFiles\x12$\n" +
-	"\x04flow\x18\x12 \x01(\v2\x10.rfs.metapb.FlowR\x04flow\"\xae\x01\n" +
+	"\x04flow\x18\x12 \x01(\v2\x10.rfs.metapb.FlowR\x04flow\x12\"\n" +
+	"\rmost_in_group\x18\x15 \x01(\x03R\vmostInGroup\"\xae\x01\n" +
 	"\x04Flow\x12\x18\n" +
 	"\aaccount\x18\x01 \x01(\x04R\aaccount\x12\x14\n" +
 	"\x05reads\x18\x02 \x01(\x03R\x05reads\x12\x12\n" +

@@ -63,7 +63,13 @@ func (c *Client) Jobs(ctx context.Context, name string) ([]attr.JobSpace, error)
 	for _, x := range rep.GetJobs() {
 		out = append(out, attr.JobFromPB(x))
 	}
-	return out, failed(c.askSpaces(ctx, out), "list the spaces of jobs")
+	err = c.askSpaces(ctx, out)
+	for i := range out {
+		if !out[i].Spread {
+			out[i].MostInGroup = 0
+		}
+	}
+	return out, failed(err, "list the spaces of jobs")
 }
 
 // askSpaces adds what the further groups know of their spaces.
@@ -98,7 +104,7 @@ func (c *Client) askOwnSpaces(ctx context.Context, spaces []*attr.JobSpace) {
 	for i, x := range spaces {
 		if x.Unanswered = err != nil || len(rep.GetJobs()) != len(spaces); !x.Unanswered {
 			own := attr.JobFromPB(rep.GetJobs()[i])
-			x.Limit, x.Used = own.Limit, own.Used
+			x.Limit, x.Used, x.MostInGroup = own.Limit, own.Used, own.MostInGroup
 		}
 	}
 }

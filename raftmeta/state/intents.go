@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/metapb"
@@ -325,12 +326,23 @@ func (ns *names) mayRenameAtBorder(t *Tx, d, nd, n, old *Inode, flags attr.Renam
 		if wait := ns.intents.inTheWay(t, x); wait != nil {
 			return wait
 		}
-		// One top may lie below the other, by way of a third group. No group would notice the cycle.
-		if x.IsDir() && d != nd && ns.cluster.groups.self != nil && t.topOf(d) != t.topOf(nd) {
+		if x.IsDir() && d != nd && ns.cluster.groups.self != nil && !ns.mayMoveBetween(t, x, t.topOf(d), t.topOf(nd)) {
 			return metapb.Refuse(wire.StatusCrossDevice, "the border of a metadata group lies between the two places: copy the directory")
 		}
 	}
 	return nil
+}
+
+// mayMoveBetween reports whether a directory may move between the trees of two tops of this group.
+//
+// One top may lie below the other, by way of a third group, and no group would notice the cycle. But such a way begins
+// at a stub below the directory. The tops must also have one parent, so that they inherit the same settings.
+func (ns *names) mayMoveBetween(t *Tx, dir *Inode, a, b rfs.InodeID) bool {
+	if a == b || !ns.cluster.has(placement.Version9) {
+		return a == b
+	}
+	from, to := t.top(a), t.top(b)
+	return from != nil && to != nil && from.Outer == to.Outer && !t.hasBorders(dir)
 }
 
 // topOf returns the top at or above a directory, or 0.

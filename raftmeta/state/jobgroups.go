@@ -78,7 +78,19 @@ func (js *jobs) accountsOfSpaces(op *metapb.ListJobs) *metapb.Response {
 	defer js.mu.RUnlock()
 	rep := &metapb.Response{}
 	for _, ino := range op.GetSpaces() {
-		rep.Jobs = append(rep.Jobs, js.describeJob(&metapb.Job{Inode: ino}, 0))
+		rep.Jobs = append(rep.Jobs, js.withGroups(js.describeJob(&metapb.Job{Inode: ino}, 0)))
 	}
 	return rep
+}
+
+// withGroups sets MostInGroup in the description of a space. It is only for queries: the answers to commands are
+// stored, and must be the same in all releases.
+func (js *jobs) withGroups(x *metapb.Job) *metapb.Job {
+	here := x.GetUsedFiles()
+	for _, loan := range js.accounts.loans.of[rfs.InodeID(x.GetInode())] {
+		files := loan.GetUsed().GetFiles()
+		here, x.MostInGroup = here-files, max(x.GetMostInGroup(), files)
+	}
+	x.MostInGroup = max(x.GetMostInGroup(), here)
+	return x
 }

@@ -572,7 +572,7 @@ func (js *jobs) recordedJobs(op *metapb.ListJobs) *metapb.Response {
 	rep := &metapb.Response{}
 	for x := range maps.Values(js.spaces) {
 		if op.GetName() == "" || op.GetName() == x.GetName() || op.GetName() == x.GetLabel() {
-			rep.Jobs = append(rep.Jobs, js.describeJob(x, mounts[rfs.InodeID(x.GetInode())]))
+			rep.Jobs = append(rep.Jobs, js.withGroups(js.describeJob(x, mounts[rfs.InodeID(x.GetInode())])))
 		}
 	}
 	slices.SortFunc(rep.Jobs, func(a, b *metapb.Job) int {

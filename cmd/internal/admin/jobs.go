@@ -78,10 +78,20 @@ func ShowJob(w io.Writer, j *attr.JobSpace, pool string) {
 	if j.Group != 0 || j.Spread {
 		fmt.Fprintf(w, "  in metadata group %s\n", groupOfJob(j))
 	}
+	if isLopsided(j) {
+		fmt.Fprintf(w, "  it has not spread: one group has %d of its files and directories. "+
+			"Let each node make its own directory, directly in the space\n", j.MostInGroup)
+	}
 	fmt.Fprintf(w, "  path %s, mounted by %d clients\n", cli.Name(j.Path), j.Mounts)
 	for _, line := range flowLines(j) {
 		fmt.Fprintln(w, " ", line)
 	}
+}
+
+// isLopsided reports whether one group has 90% of what has been made in a spread space. A few files say nothing.
+func isLopsided(j *attr.JobSpace) bool {
+	made := j.Used.Files - 1 // without the directory of the space
+	return j.Spread && made >= 4 && j.MostInGroup*10 >= made*9
 }
 
 // jobEnds returns how long a space still lasts.

@@ -40,3 +40,13 @@ func TestHowLongASpaceLasts(t *testing.T) {
 		}
 	}
 }
+
+func TestASpaceThatHasNotSpreadSaysSo(t *testing.T) {
+	for most, want := range map[int64]bool{0: false, 4: false, 8: true} {
+		var out strings.Builder
+		ShowJob(&out, &attr.JobSpace{Spread: true, Used: attr.Quota{Files: 9}, MostInGroup: most}, "default")
+		if strings.Contains(out.String(), "has not spread") != want {
+			t.Errorf("with %d files in one group: %s", most, &out)
+		}
+	}
+}

@@ -63,6 +63,7 @@ type Cache struct {
 	fetcher   *fetcher
 	releaser  *releaser
 	backlog   *Backlog
+	births    *births
 
 	mu        *sync.Mutex // shared with the parts
 	table     *table
@@ -83,7 +84,7 @@ func New(service Service, cfg Config) (*Cache, *Backlog) {
 	limited := &limitedQueries{Service: service, backlog: backlog, under: map[fair.Limit]int{}}
 	service = limited
 	c := &Cache{
-		service: service, syncNames: cfg.SyncNames, backlog: backlog,
+		service: service, syncNames: cfg.SyncNames, backlog: backlog, births: new(births),
 		mu: mu, table: table, opens: opens, histories: new(histories), trees: new(treeSet), numbers: new(numbers),
 	}
 	c.Atimes = &Atimes{service: service, backlog: backlog, mu: mu, table: table}

@@ -162,7 +162,14 @@ func (c *Cache) Make(ctx context.Context, cmd *metapb.Command, op attr.Creation)
 }
 
 func (c *Cache) makeThere(ctx context.Context, cmd *metapb.Command) (attr.OpenResult, error) {
+	placed := isPlaced(cmd.GetMknod())
+	if placed && c.service.Has(placement.Version9) {
+		c.births.remind(cmd.GetMknod())
+	}
 	rep, err := c.Sender.Command(ctx, cmd)
+	if err == nil && placed {
+		c.births.note(cmd.GetMknod().GetParent(), rep.GetAttr())
+	}
 	if err == nil && cmd.GetCreate().GetOpen() != 0 {
 		c.Sender.beginOpen(rfs.InodeID(rep.GetAttr().GetInode()), attr.OpenMode(cmd.GetCreate().GetOpen()))
 		c.Sender.endOpen(0, 0, rep, nil)

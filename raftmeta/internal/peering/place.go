@@ -10,6 +10,7 @@ import (
 	"rfs/internal/base/pause"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/grouppb"
+	"rfs/raftmeta/internal/route"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
 	"rfs/transport/wire"
@@ -32,7 +33,11 @@ func (p *Peers) Place(ctx context.Context, cmd *metapb.Command) *metapb.Response
 	if b == nil {
 		b = new(metapb.Birth)
 	}
-	switch b.Loads = nil; {
+	beside := rfs.InodeID(b.GetBeside())
+	if beside != 0 && b.Group == nil && !b.GetSpread() {
+		*birth = nil
+	}
+	switch b.Loads, b.Beside = nil, 0; {
 	case b.GetGroup() != 0:
 		return p.checkGroup(ctx, cmd, b.GetGroup())
 	case !p.view.Standing().Several:
@@ -41,9 +46,29 @@ func (p *Peers) Place(ctx context.Context, cmd *metapb.Command) *metapb.Response
 	case job != nil:
 		b.Loads, *birth = p.openGroups(), b
 	case p.view.IsSpread(rfs.InodeID(dir.GetParent())) && !bytes.HasPrefix(dir.GetName(), []byte(attr.UploadPrefix)):
-		b.Group, *birth = new(p.spreader.groupOf(rfs.InodeID(dir.GetParent()), cmd.GetSession(), p.spreadOver())), b
+		group, ok := p.groupBeside(ctx, beside)
+		if !ok {
+			group = p.spreader.groupOf(rfs.InodeID(dir.GetParent()), cmd.GetSession(), p.spreadOver())
+		}
+		b.Group, *birth = &group, b
 	}
 	return nil
+}
+
+// groupBeside returns the group of a client's earlier directory, if there is one and its group is active. The
+// client also keeps a group that is down, since an election there must not separate its directories for good.
+func (p *Peers) groupBeside(ctx context.Context, dir rfs.InodeID) (group uint32, ok bool) {
+	if dir == 0 {
+		return 0, false
+	}
+	table := p.groups.Table()
+	if p.Number == 0 || route.GroupIn(table, dir) == 0 { // a new leader may not have heard from the first group yet
+		ctx, cancel := context.WithTimeout(ctx, callTime/2)
+		defer cancel()
+		table, _ = p.fetchTable(ctx) // without a table the client is dealt anew
+	}
+	group = route.GroupIn(table, dir)
+	return group, group == 0 && p.Number == 0 || table.Find(group).GetState() == grouppb.Group_ACTIVE
 }
 
 func (p *Peers) checkGroup(ctx context.Context, cmd *metapb.Command, number uint32) *metapb.Response {
@@ -90,7 +115,8 @@ func (p *Peers) openGroups() []*metapb.GroupLoad {
 }
 
 // A spreader deals the clients of each spread directory out to the groups in turn. A client keeps its group, because
-// changes in two groups take a round trip each (session/order.go). A new leader deals anew. The zero value is ready.
+// changes in two groups take a round trip each (session/order.go). A new leader knows only what clients remind it
+// of (groupBeside). The zero value is ready.
 type spreader struct {
 	mu    sync.Mutex
 	dealt map[dealt]uint32
