@@ -1150,6 +1150,7 @@ type CreateSnapshot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // none: the time
 	Scheduled     bool                   `protobuf:"varint,2,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
+	Elsewhere     uint32                 `protobuf:"varint,3,opt,name=elsewhere,proto3" json:"elsewhere,omitempty"` // the owner's snapshots in other Raft groups. The leader fills it in; since version 9
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1196,6 +1197,13 @@ func (x *CreateSnapshot) GetScheduled() bool {
 		return x.Scheduled
 	}
 	return false
+}
+
+func (x *CreateSnapshot) GetElsewhere() uint32 {
+	if x != nil {
+		return x.Elsewhere
+	}
+	return 0
 }
 
 type RemoveSnapshot struct {
@@ -1664,10 +1672,11 @@ const file_raftmeta_metapb_share_proto_rawDesc = "" +
 	"\fSnapshotRule\x12\x14\n" +
 	"\x05every\x18\x01 \x01(\x03R\x05every\x12\x12\n" +
 	"\x04keep\x18\x02 \x01(\rR\x04keep\x12\x12\n" +
-	"\x04most\x18\x03 \x01(\x03R\x04most\"B\n" +
+	"\x04most\x18\x03 \x01(\x03R\x04most\"`\n" +
 	"\x0eCreateSnapshot\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x1c\n" +
-	"\tscheduled\x18\x02 \x01(\bR\tscheduled\"Y\n" +
+	"\tscheduled\x18\x02 \x01(\bR\tscheduled\x12\x1c\n" +
+	"\telsewhere\x18\x03 \x01(\rR\telsewhere\"Y\n" +
 	"\x0eRemoveSnapshot\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x123\n" +
 	"\x06reason\x18\x02 \x01(\x0e2\x1b.rfs.metapb.Eviction.ReasonR\x06reason\"\x0f\n" +

@@ -96,6 +96,7 @@ func (r *Replica) newLead(term uint64) *lead {
 
 // Execute implements keeper.Leader.
 func (l *lead) Execute(ctx context.Context, cmd *metapb.Command) *metapb.Response {
+	l.peers.CountSnapshots(ctx, cmd)
 	return l.r.executeOwn(ctx, cmd)
 }
 

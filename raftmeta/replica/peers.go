@@ -30,6 +30,7 @@ func (l *lead) serves(ctx context.Context) bool {
 // prepareForGroups does what a command needs from other groups before it is proposed. It returns nil, or its answer.
 func (l *lead) prepareForGroups(ctx context.Context, cmd *metapb.Command) *metapb.Response {
 	cmd.Arrived = 0
+	l.peers.CountSnapshots(ctx, cmd)
 	if op := cmd.GetGroup(); op != nil && l.r.opts.number == 0 {
 		return l.peers.CheckLost(ctx, op)
 	}

@@ -80,3 +80,18 @@ func (ns *names) isBorder(t *Tx, d *Inode, b *metapb.Birth) (bool, *metapb.Respo
 	}
 	return no == nil, no
 }
+
+// OwnerOf returns the user of a directory, or 0 if there is none.
+func (s groupView) OwnerOf(dir rfs.InodeID) uint32 {
+	if n, _ := s.node(dir); n != nil { // the command meets the error again
+		return n.UID
+	}
+	return 0
+}
+
+// SnapshotsOf returns how many snapshots of this group count for a user's bound.
+func (s groupView) SnapshotsOf(uid uint32) uint32 {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.snapshots.countOfUser(uid)
+}

@@ -78,7 +78,7 @@ func (ss *snapshots) create(t *Tx, v visitor, dir *Inode, op *metapb.CreateSnaps
 	case s.Tag == 0:
 		no = metapb.Refuse(wire.StatusTooManyLinks, "the cluster has %d snapshots, which is the most: remove some (rfs snapshot rm)", len(ss.catalog.tags))
 	case s.User != nil && len(ss.policies.stored) > 0:
-		no = ss.mayAdd(set, s)
+		no = ss.mayAdd(set, s, op.GetElsewhere())
 	}
 	if s.Scheduled && set.GetRule() != nil {
 		if set.Tried = t.served; no != nil {
@@ -98,8 +98,8 @@ func (ss *snapshots) create(t *Tx, v visitor, dir *Inode, op *metapb.CreateSnaps
 }
 
 // mayAdd refuses a user's snapshot that the policy does not allow. It uses StatusQuota only for a snapshot that comes
-// too soon after the previous one.
-func (ss *snapshots) mayAdd(set *metapb.SnapshotSet, s *metapb.Snapshot) *metapb.Response {
+// too soon after the previous one. elsewhere counts the user's snapshots in other Raft groups.
+func (ss *snapshots) mayAdd(set *metapb.SnapshotSet, s *metapb.Snapshot, elsewhere uint32) *metapb.Response {
 	account := rfs.InodeID(set.GetAccount())
 	policy, keep := ss.policies.stored.Of(account), set.GetRule().GetKeep()
 	all, scheduled := countOf(set, func(*metapb.Snapshot) bool { return true }), countOf(set, (*metapb.Snapshot).GetScheduled)
@@ -110,7 +110,7 @@ func (ss *snapshots) mayAdd(set *metapb.SnapshotSet, s *metapb.Snapshot) *metapb
 	case s.GetScheduled() && scheduled >= keep: // it replaces an older scheduled snapshot
 	case policy.GetSnapshots() > 0 && all >= policy.GetSnapshots():
 		return tooMany("the admin allows it %d snapshots", policy.GetSnapshots())
-	case policy.GetUserSnapshots() > 0 && ss.countOfUser(s.GetUser()) >= policy.GetUserSnapshots():
+	case policy.GetUserSnapshots() > 0 && ss.countOfUser(s.GetUser())+elsewhere >= policy.GetUserSnapshots():
 		return tooMany("the admin allows %d snapshots in all directories of one owner", policy.GetUserSnapshots())
 	case len(ss.catalog.tags) >= usersTags:
 		return tooMany("the cluster has %d snapshots, and the rest is the admin's", usersTags)

@@ -259,6 +259,20 @@ func TestARemovedTreeComesBackAcrossBorders(t *testing.T) {
 	})
 }
 
+func TestGhostsFollowTheirDirectoryToAnotherTop(t *testing.T) {
+	likeOneGroup(t, func(s *site) {
+		s.make("run/ run/a/1 run/b/1 run/a/d/ run/a/d/f run/a/d/g")
+		s.quota("run")
+		must(0, s.scope("run").SetTrash(s.ctx, time.Hour))
+		time.Sleep(time.Second)
+		s.rm("run/a/d/f")
+		must(0, s.move("run/a/d", "run/b/d"))
+		s.rm("run/a", "run/b/d/g")
+		s.undelete("run/b", false)
+		s.noteTree()
+	})
+}
+
 func TestGhostsBeyondBordersExpireInTheirTime(t *testing.T) {
 	likeOneGroup(t, func(s *site) {
 		s.make(bordered)
@@ -313,6 +327,25 @@ func TestAPolicyHoldsBeyondBorders(t *testing.T) {
 		}
 		s.caller = nil
 		s.undelete("safe", true)
+	})
+}
+
+func TestTheSnapshotsOfAUserCountInAllGroups(t *testing.T) {
+	likeOneGroup(t, func(s *site) {
+		jobs := []string{"a", "b", "c"}
+		for group, name := range jobs {
+			s.job(name, uint32(group))
+		}
+		must(0, s.scope("").SetPolicy(s.ctx, &metapb.SetPolicy{Policy: &metapb.Policy{UserSnapshots: new(uint32(2))}}))
+		time.Sleep(time.Second)
+		s.caller = &metapb.Caller{Uid: 7}
+		for _, name := range []string{"first", "second"} {
+			for _, job := range jobs {
+				_, err := s.scope("jobs/"+job).CreateSnapshot(s.ctx, name)
+				s.noteError("snapshot", err)
+			}
+			must(0, s.scope("jobs/a").RemoveSnapshot(s.ctx, name))
+		}
 	})
 }
 

@@ -77,7 +77,7 @@ func (x Group_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Group_State.Descriptor instead.
 func (Group_State) EnumDescriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{5, 0}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{6, 0}
 }
 
 // Command is the content of a metapb.GroupCommand.
@@ -498,6 +498,7 @@ type Query struct {
 	//	*Query_GiveBack
 	//	*Query_Keeps
 	//	*Query_Time
+	//	*Query_SnapshotsOf
 	Op            isQuery_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -603,6 +604,15 @@ func (x *Query) GetTime() bool {
 	return false
 }
 
+func (x *Query) GetSnapshotsOf() uint32 {
+	if x != nil {
+		if x, ok := x.Op.(*Query_SnapshotsOf); ok {
+			return x.SnapshotsOf
+		}
+	}
+	return 0
+}
+
 type isQuery_Op interface {
 	isQuery_Op()
 }
@@ -635,6 +645,10 @@ type Query_Time struct {
 	Time bool `protobuf:"varint,7,opt,name=time,proto3,oneof"` // from storage daemons and gateways; the answer is Time
 }
 
+type Query_SnapshotsOf struct {
+	SnapshotsOf uint32 `protobuf:"varint,8,opt,name=snapshots_of,json=snapshotsOf,proto3,oneof"` // a user; the answer is the Count for Policy.user_snapshots. Since version 9
+}
+
 func (*Query_Follow) isQuery_Op() {}
 
 func (*Query_Owner) isQuery_Op() {}
@@ -649,6 +663,52 @@ func (*Query_Keeps) isQuery_Op() {}
 
 func (*Query_Time) isQuery_Op() {}
 
+func (*Query_SnapshotsOf) isQuery_Op() {}
+
+type Count struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	N             uint32                 `protobuf:"varint,1,opt,name=n,proto3" json:"n,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Count) Reset() {
+	*x = Count{}
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Count) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Count) ProtoMessage() {}
+
+func (x *Count) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Count.ProtoReflect.Descriptor instead.
+func (*Count) Descriptor() ([]byte, []int) {
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Count) GetN() uint32 {
+	if x != nil {
+		return x.N
+	}
+	return 0
+}
+
 // Time has two fields of agreed.Time.
 type Time struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -660,7 +720,7 @@ type Time struct {
 
 func (x *Time) Reset() {
 	*x = Time{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[3]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -672,7 +732,7 @@ func (x *Time) String() string {
 func (*Time) ProtoMessage() {}
 
 func (x *Time) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[3]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -685,7 +745,7 @@ func (x *Time) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Time.ProtoReflect.Descriptor instead.
 func (*Time) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{3}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Time) GetPassed() int64 {
@@ -716,7 +776,7 @@ type Table struct {
 
 func (x *Table) Reset() {
 	*x = Table{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[4]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -728,7 +788,7 @@ func (x *Table) String() string {
 func (*Table) ProtoMessage() {}
 
 func (x *Table) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[4]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -741,7 +801,7 @@ func (x *Table) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Table.ProtoReflect.Descriptor instead.
 func (*Table) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{4}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Table) GetVersion() uint64 {
@@ -793,7 +853,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[5]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -805,7 +865,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[5]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -818,7 +878,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{5}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Group) GetNumber() uint32 {
@@ -873,7 +933,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[6]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -885,7 +945,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[6]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -898,7 +958,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{6}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Drain) GetGroup() uint32 {
@@ -930,7 +990,7 @@ type Self struct {
 
 func (x *Self) Reset() {
 	*x = Self{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[7]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -942,7 +1002,7 @@ func (x *Self) String() string {
 func (*Self) ProtoMessage() {}
 
 func (x *Self) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[7]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -955,7 +1015,7 @@ func (x *Self) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Self.ProtoReflect.Descriptor instead.
 func (*Self) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{7}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Self) GetNumber() uint32 {
@@ -1029,7 +1089,7 @@ type Report struct {
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[8]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1041,7 +1101,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[8]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1054,7 +1114,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{8}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Report) GetSelf() *Self {
@@ -1211,7 +1271,7 @@ type News struct {
 
 func (x *News) Reset() {
 	*x = News{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[9]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1223,7 +1283,7 @@ func (x *News) String() string {
 func (*News) ProtoMessage() {}
 
 func (x *News) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[9]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1236,7 +1296,7 @@ func (x *News) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use News.ProtoReflect.Descriptor instead.
 func (*News) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{9}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *News) GetMapEpoch() uint32 {
@@ -1334,7 +1394,7 @@ type Calls struct {
 
 func (x *Calls) Reset() {
 	*x = Calls{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[10]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1346,7 +1406,7 @@ func (x *Calls) String() string {
 func (*Calls) ProtoMessage() {}
 
 func (x *Calls) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[10]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1359,7 +1419,7 @@ func (x *Calls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Calls.ProtoReflect.Descriptor instead.
 func (*Calls) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{10}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Calls) GetGroups() []uint32 {
@@ -1395,7 +1455,7 @@ type Followed struct {
 
 func (x *Followed) Reset() {
 	*x = Followed{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[11]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1407,7 +1467,7 @@ func (x *Followed) String() string {
 func (*Followed) ProtoMessage() {}
 
 func (x *Followed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[11]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1420,7 +1480,7 @@ func (x *Followed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Followed.ProtoReflect.Descriptor instead.
 func (*Followed) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{11}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Followed) GetMap() []byte {
@@ -1503,7 +1563,7 @@ type OwnerLimits struct {
 
 func (x *OwnerLimits) Reset() {
 	*x = OwnerLimits{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1515,7 +1575,7 @@ func (x *OwnerLimits) String() string {
 func (*OwnerLimits) ProtoMessage() {}
 
 func (x *OwnerLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1528,7 +1588,7 @@ func (x *OwnerLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerLimits.ProtoReflect.Descriptor instead.
 func (*OwnerLimits) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{12}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *OwnerLimits) GetIndex() uint64 {
@@ -1554,7 +1614,7 @@ type RateLimits struct {
 
 func (x *RateLimits) Reset() {
 	*x = RateLimits{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1566,7 +1626,7 @@ func (x *RateLimits) String() string {
 func (*RateLimits) ProtoMessage() {}
 
 func (x *RateLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1579,7 +1639,7 @@ func (x *RateLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateLimits.ProtoReflect.Descriptor instead.
 func (*RateLimits) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{13}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RateLimits) GetAll() []*metapb.RateLimit {
@@ -1609,7 +1669,7 @@ type Intent struct {
 
 func (x *Intent) Reset() {
 	*x = Intent{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1621,7 +1681,7 @@ func (x *Intent) String() string {
 func (*Intent) ProtoMessage() {}
 
 func (x *Intent) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1634,7 +1694,7 @@ func (x *Intent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Intent.ProtoReflect.Descriptor instead.
 func (*Intent) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{14}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Intent) GetId() uint64 {
@@ -1757,7 +1817,7 @@ type Undelete struct {
 
 func (x *Undelete) Reset() {
 	*x = Undelete{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1769,7 +1829,7 @@ func (x *Undelete) String() string {
 func (*Undelete) ProtoMessage() {}
 
 func (x *Undelete) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1782,7 +1842,7 @@ func (x *Undelete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Undelete.ProtoReflect.Descriptor instead.
 func (*Undelete) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{15}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Undelete) GetTop() uint64 {
@@ -1825,7 +1885,7 @@ type Notice struct {
 
 func (x *Notice) Reset() {
 	*x = Notice{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1837,7 +1897,7 @@ func (x *Notice) String() string {
 func (*Notice) ProtoMessage() {}
 
 func (x *Notice) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1850,7 +1910,7 @@ func (x *Notice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Notice.ProtoReflect.Descriptor instead.
 func (*Notice) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{16}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Notice) GetTop() uint64 {
@@ -1890,7 +1950,7 @@ type Stub struct {
 
 func (x *Stub) Reset() {
 	*x = Stub{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1902,7 +1962,7 @@ func (x *Stub) String() string {
 func (*Stub) ProtoMessage() {}
 
 func (x *Stub) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1915,7 +1975,7 @@ func (x *Stub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stub.ProtoReflect.Descriptor instead.
 func (*Stub) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{17}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Stub) GetOwnAccount() bool {
@@ -1975,7 +2035,7 @@ type Make struct {
 
 func (x *Make) Reset() {
 	*x = Make{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1987,7 +2047,7 @@ func (x *Make) String() string {
 func (*Make) ProtoMessage() {}
 
 func (x *Make) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2000,7 +2060,7 @@ func (x *Make) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Make.ProtoReflect.Descriptor instead.
 func (*Make) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{18}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Make) GetParent() *metapb.Attr {
@@ -2057,7 +2117,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2069,7 +2129,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2082,7 +2142,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{19}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Delivery) GetFrom() uint32 {
@@ -2117,7 +2177,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2129,7 +2189,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2142,7 +2202,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{20}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Finish) GetId() uint64 {
@@ -2184,7 +2244,7 @@ type Inherited struct {
 
 func (x *Inherited) Reset() {
 	*x = Inherited{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2196,7 +2256,7 @@ func (x *Inherited) String() string {
 func (*Inherited) ProtoMessage() {}
 
 func (x *Inherited) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2209,7 +2269,7 @@ func (x *Inherited) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inherited.ProtoReflect.Descriptor instead.
 func (*Inherited) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{21}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Inherited) GetTop() uint64 {
@@ -2337,7 +2397,7 @@ type InheritedRule struct {
 
 func (x *InheritedRule) Reset() {
 	*x = InheritedRule{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2349,7 +2409,7 @@ func (x *InheritedRule) String() string {
 func (*InheritedRule) ProtoMessage() {}
 
 func (x *InheritedRule) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2362,7 +2422,7 @@ func (x *InheritedRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InheritedRule.ProtoReflect.Descriptor instead.
 func (*InheritedRule) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{22}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *InheritedRule) GetRule() *metapb.AgeRule {
@@ -2406,7 +2466,7 @@ type InheritedStream struct {
 
 func (x *InheritedStream) Reset() {
 	*x = InheritedStream{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2418,7 +2478,7 @@ func (x *InheritedStream) String() string {
 func (*InheritedStream) ProtoMessage() {}
 
 func (x *InheritedStream) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2431,7 +2491,7 @@ func (x *InheritedStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InheritedStream.ProtoReflect.Descriptor instead.
 func (*InheritedStream) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{23}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *InheritedStream) GetAccount() uint64 {
@@ -2472,7 +2532,7 @@ type Inheritance struct {
 
 func (x *Inheritance) Reset() {
 	*x = Inheritance{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2484,7 +2544,7 @@ func (x *Inheritance) String() string {
 func (*Inheritance) ProtoMessage() {}
 
 func (x *Inheritance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2497,7 +2557,7 @@ func (x *Inheritance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inheritance.ProtoReflect.Descriptor instead.
 func (*Inheritance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{24}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Inheritance) GetStamp() *Stamp {
@@ -2527,7 +2587,7 @@ type Stamp struct {
 
 func (x *Stamp) Reset() {
 	*x = Stamp{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2539,7 +2599,7 @@ func (x *Stamp) String() string {
 func (*Stamp) ProtoMessage() {}
 
 func (x *Stamp) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2552,7 +2612,7 @@ func (x *Stamp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stamp.ProtoReflect.Descriptor instead.
 func (*Stamp) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{25}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Stamp) GetFrom() uint32 {
@@ -2595,7 +2655,7 @@ type Sender struct {
 
 func (x *Sender) Reset() {
 	*x = Sender{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2607,7 +2667,7 @@ func (x *Sender) String() string {
 func (*Sender) ProtoMessage() {}
 
 func (x *Sender) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2620,7 +2680,7 @@ func (x *Sender) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sender.ProtoReflect.Descriptor instead.
 func (*Sender) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{26}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Sender) GetSettledBelow() uint64 {
@@ -2656,7 +2716,7 @@ type Adoption struct {
 
 func (x *Adoption) Reset() {
 	*x = Adoption{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2668,7 +2728,7 @@ func (x *Adoption) String() string {
 func (*Adoption) ProtoMessage() {}
 
 func (x *Adoption) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2681,7 +2741,7 @@ func (x *Adoption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Adoption.ProtoReflect.Descriptor instead.
 func (*Adoption) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{27}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Adoption) GetDir() uint64 {
@@ -2723,7 +2783,7 @@ type Loan struct {
 
 func (x *Loan) Reset() {
 	*x = Loan{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[28]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2735,7 +2795,7 @@ func (x *Loan) String() string {
 func (*Loan) ProtoMessage() {}
 
 func (x *Loan) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[28]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2748,7 +2808,7 @@ func (x *Loan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loan.ProtoReflect.Descriptor instead.
 func (*Loan) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{28}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Loan) GetAccount() uint64 {
@@ -2818,7 +2878,7 @@ type Loans struct {
 
 func (x *Loans) Reset() {
 	*x = Loans{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[29]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2830,7 +2890,7 @@ func (x *Loans) String() string {
 func (*Loans) ProtoMessage() {}
 
 func (x *Loans) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[29]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2843,7 +2903,7 @@ func (x *Loans) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loans.ProtoReflect.Descriptor instead.
 func (*Loans) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{29}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Loans) GetStamp() *Stamp {
@@ -2878,7 +2938,7 @@ type Reclaim struct {
 
 func (x *Reclaim) Reset() {
 	*x = Reclaim{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[30]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2890,7 +2950,7 @@ func (x *Reclaim) String() string {
 func (*Reclaim) ProtoMessage() {}
 
 func (x *Reclaim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[30]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2903,7 +2963,7 @@ func (x *Reclaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reclaim.ProtoReflect.Descriptor instead.
 func (*Reclaim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{30}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Reclaim) GetAccount() uint64 {
@@ -2952,7 +3012,7 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\tKeepPacks\x12\x16\n" +
 	"\x06length\x18\x01 \x01(\x03R\x06length\x12\x16\n" +
 	"\x06backup\x18\x02 \x01(\x04R\x06backup\x12\x12\n" +
-	"\x04done\x18\x03 \x01(\bR\x04done\"\x90\x02\n" +
+	"\x04done\x18\x03 \x01(\bR\x04done\"\xb5\x02\n" +
 	"\x05Query\x12,\n" +
 	"\x06follow\x18\x01 \x01(\v2\x12.rfs.groups.ReportH\x00R\x06follow\x12\x16\n" +
 	"\x05owner\x18\x02 \x01(\rH\x00R\x05owner\x12+\n" +
@@ -2960,8 +3020,11 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\areclaim\x18\x04 \x01(\v2\x13.rfs.groups.ReclaimH\x00R\areclaim\x12\x1d\n" +
 	"\tgive_back\x18\x05 \x01(\x04H\x00R\bgiveBack\x12(\n" +
 	"\x05keeps\x18\x06 \x01(\v2\x10.rfs.metapb.AttrH\x00R\x05keeps\x12\x14\n" +
-	"\x04time\x18\a \x01(\bH\x00R\x04timeB\x04\n" +
-	"\x02op\"6\n" +
+	"\x04time\x18\a \x01(\bH\x00R\x04time\x12#\n" +
+	"\fsnapshots_of\x18\b \x01(\rH\x00R\vsnapshotsOfB\x04\n" +
+	"\x02op\"\x15\n" +
+	"\x05Count\x12\f\n" +
+	"\x01n\x18\x01 \x01(\rR\x01n\"6\n" +
 	"\x04Time\x12\x16\n" +
 	"\x06passed\x18\x01 \x01(\x03R\x06passed\x12\x16\n" +
 	"\x06latest\x18\x02 \x01(\x03R\x06latest\"\xad\x01\n" +
@@ -3187,114 +3250,115 @@ func file_raftmeta_internal_grouppb_group_proto_rawDescGZIP() []byte {
 }
 
 var file_raftmeta_internal_grouppb_group_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftmeta_internal_grouppb_group_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_raftmeta_internal_grouppb_group_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_raftmeta_internal_grouppb_group_proto_goTypes = []any{
 	(Group_State)(0),            // 0: rfs.groups.Group.State
 	(*Command)(nil),             // 1: rfs.groups.Command
 	(*KeepPacks)(nil),           // 2: rfs.groups.KeepPacks
 	(*Query)(nil),               // 3: rfs.groups.Query
-	(*Time)(nil),                // 4: rfs.groups.Time
-	(*Table)(nil),               // 5: rfs.groups.Table
-	(*Group)(nil),               // 6: rfs.groups.Group
-	(*Drain)(nil),               // 7: rfs.groups.Drain
-	(*Self)(nil),                // 8: rfs.groups.Self
-	(*Report)(nil),              // 9: rfs.groups.Report
-	(*News)(nil),                // 10: rfs.groups.News
-	(*Calls)(nil),               // 11: rfs.groups.Calls
-	(*Followed)(nil),            // 12: rfs.groups.Followed
-	(*OwnerLimits)(nil),         // 13: rfs.groups.OwnerLimits
-	(*RateLimits)(nil),          // 14: rfs.groups.RateLimits
-	(*Intent)(nil),              // 15: rfs.groups.Intent
-	(*Undelete)(nil),            // 16: rfs.groups.Undelete
-	(*Notice)(nil),              // 17: rfs.groups.Notice
-	(*Stub)(nil),                // 18: rfs.groups.Stub
-	(*Make)(nil),                // 19: rfs.groups.Make
-	(*Delivery)(nil),            // 20: rfs.groups.Delivery
-	(*Finish)(nil),              // 21: rfs.groups.Finish
-	(*Inherited)(nil),           // 22: rfs.groups.Inherited
-	(*InheritedRule)(nil),       // 23: rfs.groups.InheritedRule
-	(*InheritedStream)(nil),     // 24: rfs.groups.InheritedStream
-	(*Inheritance)(nil),         // 25: rfs.groups.Inheritance
-	(*Stamp)(nil),               // 26: rfs.groups.Stamp
-	(*Sender)(nil),              // 27: rfs.groups.Sender
-	(*Adoption)(nil),            // 28: rfs.groups.Adoption
-	(*Loan)(nil),                // 29: rfs.groups.Loan
-	(*Loans)(nil),               // 30: rfs.groups.Loans
-	(*Reclaim)(nil),             // 31: rfs.groups.Reclaim
-	(*metapb.Attr)(nil),         // 32: rfs.metapb.Attr
-	(*metapb.Addr)(nil),         // 33: rfs.metapb.Addr
-	(*metapb.Policy)(nil),       // 34: rfs.metapb.Policy
-	(*metapb.TargetReport)(nil), // 35: rfs.metapb.TargetReport
-	(*metapb.Cursor)(nil),       // 36: rfs.metapb.Cursor
-	(*metapb.Quota)(nil),        // 37: rfs.metapb.Quota
-	(*metapb.RateLimit)(nil),    // 38: rfs.metapb.RateLimit
-	(*metapb.Command)(nil),      // 39: rfs.metapb.Command
-	(*metapb.Mknod)(nil),        // 40: rfs.metapb.Mknod
-	(*metapb.Amount)(nil),       // 41: rfs.metapb.Amount
-	(*metapb.Response)(nil),     // 42: rfs.metapb.Response
-	(*metapb.Trash)(nil),        // 43: rfs.metapb.Trash
-	(*metapb.AgeRule)(nil),      // 44: rfs.metapb.AgeRule
+	(*Count)(nil),               // 4: rfs.groups.Count
+	(*Time)(nil),                // 5: rfs.groups.Time
+	(*Table)(nil),               // 6: rfs.groups.Table
+	(*Group)(nil),               // 7: rfs.groups.Group
+	(*Drain)(nil),               // 8: rfs.groups.Drain
+	(*Self)(nil),                // 9: rfs.groups.Self
+	(*Report)(nil),              // 10: rfs.groups.Report
+	(*News)(nil),                // 11: rfs.groups.News
+	(*Calls)(nil),               // 12: rfs.groups.Calls
+	(*Followed)(nil),            // 13: rfs.groups.Followed
+	(*OwnerLimits)(nil),         // 14: rfs.groups.OwnerLimits
+	(*RateLimits)(nil),          // 15: rfs.groups.RateLimits
+	(*Intent)(nil),              // 16: rfs.groups.Intent
+	(*Undelete)(nil),            // 17: rfs.groups.Undelete
+	(*Notice)(nil),              // 18: rfs.groups.Notice
+	(*Stub)(nil),                // 19: rfs.groups.Stub
+	(*Make)(nil),                // 20: rfs.groups.Make
+	(*Delivery)(nil),            // 21: rfs.groups.Delivery
+	(*Finish)(nil),              // 22: rfs.groups.Finish
+	(*Inherited)(nil),           // 23: rfs.groups.Inherited
+	(*InheritedRule)(nil),       // 24: rfs.groups.InheritedRule
+	(*InheritedStream)(nil),     // 25: rfs.groups.InheritedStream
+	(*Inheritance)(nil),         // 26: rfs.groups.Inheritance
+	(*Stamp)(nil),               // 27: rfs.groups.Stamp
+	(*Sender)(nil),              // 28: rfs.groups.Sender
+	(*Adoption)(nil),            // 29: rfs.groups.Adoption
+	(*Loan)(nil),                // 30: rfs.groups.Loan
+	(*Loans)(nil),               // 31: rfs.groups.Loans
+	(*Reclaim)(nil),             // 32: rfs.groups.Reclaim
+	(*metapb.Attr)(nil),         // 33: rfs.metapb.Attr
+	(*metapb.Addr)(nil),         // 34: rfs.metapb.Addr
+	(*metapb.Policy)(nil),       // 35: rfs.metapb.Policy
+	(*metapb.TargetReport)(nil), // 36: rfs.metapb.TargetReport
+	(*metapb.Cursor)(nil),       // 37: rfs.metapb.Cursor
+	(*metapb.Quota)(nil),        // 38: rfs.metapb.Quota
+	(*metapb.RateLimit)(nil),    // 39: rfs.metapb.RateLimit
+	(*metapb.Command)(nil),      // 40: rfs.metapb.Command
+	(*metapb.Mknod)(nil),        // 41: rfs.metapb.Mknod
+	(*metapb.Amount)(nil),       // 42: rfs.metapb.Amount
+	(*metapb.Response)(nil),     // 43: rfs.metapb.Response
+	(*metapb.Trash)(nil),        // 44: rfs.metapb.Trash
+	(*metapb.AgeRule)(nil),      // 45: rfs.metapb.AgeRule
 }
 var file_raftmeta_internal_grouppb_group_proto_depIdxs = []int32{
-	6,  // 0: rfs.groups.Command.add:type_name -> rfs.groups.Group
-	7,  // 1: rfs.groups.Command.drain:type_name -> rfs.groups.Drain
-	9,  // 2: rfs.groups.Command.reported:type_name -> rfs.groups.Report
-	12, // 3: rfs.groups.Command.followed:type_name -> rfs.groups.Followed
-	30, // 4: rfs.groups.Command.adopt:type_name -> rfs.groups.Loans
-	20, // 5: rfs.groups.Command.deliver:type_name -> rfs.groups.Delivery
-	25, // 6: rfs.groups.Command.inherit:type_name -> rfs.groups.Inheritance
-	21, // 7: rfs.groups.Command.finish:type_name -> rfs.groups.Finish
-	30, // 8: rfs.groups.Command.lend:type_name -> rfs.groups.Loans
-	29, // 9: rfs.groups.Command.exhausted:type_name -> rfs.groups.Loan
-	28, // 10: rfs.groups.Command.adopt_top:type_name -> rfs.groups.Adoption
+	7,  // 0: rfs.groups.Command.add:type_name -> rfs.groups.Group
+	8,  // 1: rfs.groups.Command.drain:type_name -> rfs.groups.Drain
+	10, // 2: rfs.groups.Command.reported:type_name -> rfs.groups.Report
+	13, // 3: rfs.groups.Command.followed:type_name -> rfs.groups.Followed
+	31, // 4: rfs.groups.Command.adopt:type_name -> rfs.groups.Loans
+	21, // 5: rfs.groups.Command.deliver:type_name -> rfs.groups.Delivery
+	26, // 6: rfs.groups.Command.inherit:type_name -> rfs.groups.Inheritance
+	22, // 7: rfs.groups.Command.finish:type_name -> rfs.groups.Finish
+	31, // 8: rfs.groups.Command.lend:type_name -> rfs.groups.Loans
+	30, // 9: rfs.groups.Command.exhausted:type_name -> rfs.groups.Loan
+	29, // 10: rfs.groups.Command.adopt_top:type_name -> rfs.groups.Adoption
 	2,  // 11: rfs.groups.Command.keep_packs:type_name -> rfs.groups.KeepPacks
-	9,  // 12: rfs.groups.Query.follow:type_name -> rfs.groups.Report
-	30, // 13: rfs.groups.Query.borrow:type_name -> rfs.groups.Loans
-	31, // 14: rfs.groups.Query.reclaim:type_name -> rfs.groups.Reclaim
-	32, // 15: rfs.groups.Query.keeps:type_name -> rfs.metapb.Attr
-	6,  // 16: rfs.groups.Table.groups:type_name -> rfs.groups.Group
+	10, // 12: rfs.groups.Query.follow:type_name -> rfs.groups.Report
+	31, // 13: rfs.groups.Query.borrow:type_name -> rfs.groups.Loans
+	32, // 14: rfs.groups.Query.reclaim:type_name -> rfs.groups.Reclaim
+	33, // 15: rfs.groups.Query.keeps:type_name -> rfs.metapb.Attr
+	7,  // 16: rfs.groups.Table.groups:type_name -> rfs.groups.Group
 	0,  // 17: rfs.groups.Group.state:type_name -> rfs.groups.Group.State
-	33, // 18: rfs.groups.Group.replicas:type_name -> rfs.metapb.Addr
-	33, // 19: rfs.groups.Group.preferred:type_name -> rfs.metapb.Addr
-	8,  // 20: rfs.groups.Report.self:type_name -> rfs.groups.Self
-	33, // 21: rfs.groups.Report.replicas:type_name -> rfs.metapb.Addr
-	34, // 22: rfs.groups.Report.bounds:type_name -> rfs.metapb.Policy
-	5,  // 23: rfs.groups.News.table:type_name -> rfs.groups.Table
-	12, // 24: rfs.groups.News.followed:type_name -> rfs.groups.Followed
-	35, // 25: rfs.groups.News.spaces:type_name -> rfs.metapb.TargetReport
-	36, // 26: rfs.groups.Followed.returns:type_name -> rfs.metapb.Cursor
-	13, // 27: rfs.groups.Followed.owners:type_name -> rfs.groups.OwnerLimits
-	14, // 28: rfs.groups.Followed.limits:type_name -> rfs.groups.RateLimits
-	34, // 29: rfs.groups.Followed.bounds:type_name -> rfs.metapb.Policy
-	37, // 30: rfs.groups.OwnerLimits.all:type_name -> rfs.metapb.Quota
-	38, // 31: rfs.groups.RateLimits.all:type_name -> rfs.metapb.RateLimit
-	39, // 32: rfs.groups.Intent.request:type_name -> rfs.metapb.Command
-	19, // 33: rfs.groups.Intent.make:type_name -> rfs.groups.Make
-	16, // 34: rfs.groups.Intent.undelete:type_name -> rfs.groups.Undelete
-	17, // 35: rfs.groups.Intent.notice:type_name -> rfs.groups.Notice
-	22, // 36: rfs.groups.Undelete.inherited:type_name -> rfs.groups.Inherited
-	32, // 37: rfs.groups.Make.parent:type_name -> rfs.metapb.Attr
-	40, // 38: rfs.groups.Make.op:type_name -> rfs.metapb.Mknod
-	41, // 39: rfs.groups.Make.limit:type_name -> rfs.metapb.Amount
-	22, // 40: rfs.groups.Make.inherited:type_name -> rfs.groups.Inherited
-	15, // 41: rfs.groups.Delivery.intent:type_name -> rfs.groups.Intent
-	42, // 42: rfs.groups.Finish.answer:type_name -> rfs.metapb.Response
-	41, // 43: rfs.groups.Inherited.limit:type_name -> rfs.metapb.Amount
-	43, // 44: rfs.groups.Inherited.trashes:type_name -> rfs.metapb.Trash
-	23, // 45: rfs.groups.Inherited.rules:type_name -> rfs.groups.InheritedRule
-	24, // 46: rfs.groups.Inherited.streams:type_name -> rfs.groups.InheritedStream
-	44, // 47: rfs.groups.InheritedRule.rule:type_name -> rfs.metapb.AgeRule
-	26, // 48: rfs.groups.Inheritance.stamp:type_name -> rfs.groups.Stamp
-	22, // 49: rfs.groups.Inheritance.all:type_name -> rfs.groups.Inherited
-	26, // 50: rfs.groups.Sender.inherited:type_name -> rfs.groups.Stamp
-	26, // 51: rfs.groups.Sender.lent:type_name -> rfs.groups.Stamp
-	32, // 52: rfs.groups.Adoption.top:type_name -> rfs.metapb.Attr
-	41, // 53: rfs.groups.Loan.holds:type_name -> rfs.metapb.Amount
-	41, // 54: rfs.groups.Loan.used:type_name -> rfs.metapb.Amount
-	41, // 55: rfs.groups.Loan.want:type_name -> rfs.metapb.Amount
-	41, // 56: rfs.groups.Loan.limit:type_name -> rfs.metapb.Amount
-	26, // 57: rfs.groups.Loans.stamp:type_name -> rfs.groups.Stamp
-	29, // 58: rfs.groups.Loans.all:type_name -> rfs.groups.Loan
+	34, // 18: rfs.groups.Group.replicas:type_name -> rfs.metapb.Addr
+	34, // 19: rfs.groups.Group.preferred:type_name -> rfs.metapb.Addr
+	9,  // 20: rfs.groups.Report.self:type_name -> rfs.groups.Self
+	34, // 21: rfs.groups.Report.replicas:type_name -> rfs.metapb.Addr
+	35, // 22: rfs.groups.Report.bounds:type_name -> rfs.metapb.Policy
+	6,  // 23: rfs.groups.News.table:type_name -> rfs.groups.Table
+	13, // 24: rfs.groups.News.followed:type_name -> rfs.groups.Followed
+	36, // 25: rfs.groups.News.spaces:type_name -> rfs.metapb.TargetReport
+	37, // 26: rfs.groups.Followed.returns:type_name -> rfs.metapb.Cursor
+	14, // 27: rfs.groups.Followed.owners:type_name -> rfs.groups.OwnerLimits
+	15, // 28: rfs.groups.Followed.limits:type_name -> rfs.groups.RateLimits
+	35, // 29: rfs.groups.Followed.bounds:type_name -> rfs.metapb.Policy
+	38, // 30: rfs.groups.OwnerLimits.all:type_name -> rfs.metapb.Quota
+	39, // 31: rfs.groups.RateLimits.all:type_name -> rfs.metapb.RateLimit
+	40, // 32: rfs.groups.Intent.request:type_name -> rfs.metapb.Command
+	20, // 33: rfs.groups.Intent.make:type_name -> rfs.groups.Make
+	17, // 34: rfs.groups.Intent.undelete:type_name -> rfs.groups.Undelete
+	18, // 35: rfs.groups.Intent.notice:type_name -> rfs.groups.Notice
+	23, // 36: rfs.groups.Undelete.inherited:type_name -> rfs.groups.Inherited
+	33, // 37: rfs.groups.Make.parent:type_name -> rfs.metapb.Attr
+	41, // 38: rfs.groups.Make.op:type_name -> rfs.metapb.Mknod
+	42, // 39: rfs.groups.Make.limit:type_name -> rfs.metapb.Amount
+	23, // 40: rfs.groups.Make.inherited:type_name -> rfs.groups.Inherited
+	16, // 41: rfs.groups.Delivery.intent:type_name -> rfs.groups.Intent
+	43, // 42: rfs.groups.Finish.answer:type_name -> rfs.metapb.Response
+	42, // 43: rfs.groups.Inherited.limit:type_name -> rfs.metapb.Amount
+	44, // 44: rfs.groups.Inherited.trashes:type_name -> rfs.metapb.Trash
+	24, // 45: rfs.groups.Inherited.rules:type_name -> rfs.groups.InheritedRule
+	25, // 46: rfs.groups.Inherited.streams:type_name -> rfs.groups.InheritedStream
+	45, // 47: rfs.groups.InheritedRule.rule:type_name -> rfs.metapb.AgeRule
+	27, // 48: rfs.groups.Inheritance.stamp:type_name -> rfs.groups.Stamp
+	23, // 49: rfs.groups.Inheritance.all:type_name -> rfs.groups.Inherited
+	27, // 50: rfs.groups.Sender.inherited:type_name -> rfs.groups.Stamp
+	27, // 51: rfs.groups.Sender.lent:type_name -> rfs.groups.Stamp
+	33, // 52: rfs.groups.Adoption.top:type_name -> rfs.metapb.Attr
+	42, // 53: rfs.groups.Loan.holds:type_name -> rfs.metapb.Amount
+	42, // 54: rfs.groups.Loan.used:type_name -> rfs.metapb.Amount
+	42, // 55: rfs.groups.Loan.want:type_name -> rfs.metapb.Amount
+	42, // 56: rfs.groups.Loan.limit:type_name -> rfs.metapb.Amount
+	27, // 57: rfs.groups.Loans.stamp:type_name -> rfs.groups.Stamp
+	30, // 58: rfs.groups.Loans.all:type_name -> rfs.groups.Loan
 	59, // [59:59] is the sub-list for method output_type
 	59, // [59:59] is the sub-list for method input_type
 	59, // [59:59] is the sub-list for extension type_name
@@ -3335,9 +3399,10 @@ func file_raftmeta_internal_grouppb_group_proto_init() {
 		(*Query_GiveBack)(nil),
 		(*Query_Keeps)(nil),
 		(*Query_Time)(nil),
+		(*Query_SnapshotsOf)(nil),
 	}
-	file_raftmeta_internal_grouppb_group_proto_msgTypes[11].OneofWrappers = []any{}
-	file_raftmeta_internal_grouppb_group_proto_msgTypes[14].OneofWrappers = []any{
+	file_raftmeta_internal_grouppb_group_proto_msgTypes[12].OneofWrappers = []any{}
+	file_raftmeta_internal_grouppb_group_proto_msgTypes[15].OneofWrappers = []any{
 		(*Intent_Make)(nil),
 		(*Intent_Rmdir)(nil),
 		(*Intent_RemoveAll)(nil),
@@ -3350,7 +3415,7 @@ func file_raftmeta_internal_grouppb_group_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_internal_grouppb_group_proto_rawDesc), len(file_raftmeta_internal_grouppb_group_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   31,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

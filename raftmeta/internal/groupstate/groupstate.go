@@ -27,6 +27,8 @@ type View interface {
 	Intent(id uint64) *grouppb.Intent
 	Removing(dir rfs.InodeID) uint64
 	IsSpread(dir rfs.InodeID) bool
+	OwnerOf(dir rfs.InodeID) uint32
+	SnapshotsOf(uid uint32) uint32
 	Stubs() (all []rfs.InodeID, err error)
 	Keeps(top *metapb.Attr) *metapb.Response
 	Bequests(stubs []rfs.InodeID) (all []Bequest, ways []rfs.InodeID, _ error)

@@ -32,6 +32,7 @@ type follower struct {
 	kick   chan struct{} // capacity 1: somebody waits for a round
 	serves atomic.Bool
 	live   atomic.Pointer[[]uint32] // News.live; nil before the first round
+	absent atomic.Pointer[[]uint32] // News.absent, likewise
 
 	mu   sync.Mutex
 	next chan struct{} // is closed when a round that has not begun yet has succeeded
@@ -159,6 +160,7 @@ func (f *follower) round() error {
 		return errRemoved
 	}
 	f.live.Store(new(news.GetLive()))
+	f.absent.Store(new(news.GetAbsent()))
 	f.Keeper.Hear(keeper.Hearsay{
 		Clock: news.GetClock(), Starved: news.GetStarved(), Freeing: news.GetFreeing(),
 		Spaces: news.GetSpaces(), Absent: news.GetAbsent(),

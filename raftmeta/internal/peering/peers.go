@@ -194,6 +194,8 @@ func (p *Peers) Serve(ctx context.Context, wrapped *metapb.GroupQuery) *metapb.R
 			return metapb.Refuse(wire.StatusWouldBlock, "the leader has not read the clocks of the other replicas yet")
 		}
 		return grouppb.Answer(&grouppb.Time{Passed: now.Passed, Latest: now.Latest})
+	case *grouppb.Query_SnapshotsOf:
+		return grouppb.Answer(&grouppb.Count{N: p.view.SnapshotsOf(op.SnapshotsOf)})
 	case *grouppb.Query_Keeps:
 		return p.view.Keeps(op.Keeps)
 	case *grouppb.Query_Borrow:
