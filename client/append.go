@@ -264,17 +264,18 @@ func (f *File) appendShared(ctx context.Context, p []byte) (int64, int, error) {
 	ino.mu.Lock()
 	ino.grants.BeginUse()
 	ino.mu.Unlock()
+	later := fs.detached(ctx)
 	go func() {
 		defer ino.appender.endTurn()
 		defer ino.lease.endUse()
 		if err = locked; err == nil {
-			off, n, err = f.appendAt(fs.ctx, p, ino.appender.sharedEnd)
+			off, n, err = f.appendAt(later, p, ino.appender.sharedEnd)
 		}
 		close(appended)
 		if err != nil {
 			_ = ino.buffers.Flush(fs.ctx) // the handle reports refused bytes later
 		}
-		ino.appender.unlockAppends()
+		ino.appender.unlockAppends(later)
 		ino.appender.noteBurst((*filestate.Burst).End)
 	}()
 	if err := pause.Await(ctx, appended); err != nil {
@@ -289,8 +290,8 @@ func (ap *appender) lockAppends(ctx context.Context) error {
 	return ap.fs.meta.Lock(ctx, ap.id, attr.LockSpec{Owner: attr.Appender, Flock: true, Type: attr.WriteLock}, true)
 }
 
-func (ap *appender) unlockAppends() {
-	ap.fs.releaseLock(ap.id, attr.LockSpec{Owner: attr.Appender, Flock: true})
+func (ap *appender) unlockAppends(ctx context.Context) {
+	ap.fs.releaseLock(ctx, ap.id, attr.LockSpec{Owner: attr.Appender, Flock: true})
 }
 
 // exclude keeps appends out of a truncation that shortens a shared file. An append that had its offset before would
@@ -305,12 +306,13 @@ func (ap *appender) exclude(ctx context.Context, size int64) (admit func(), _ er
 	if err := ap.beginTurn(ctx); err != nil {
 		return nil, err
 	}
+	later := ap.fs.detached(ctx)
 	admit = func() {
 		unlocked := make(chan struct{})
 		go func() { // it outlasts a caller that gives up
 			defer close(unlocked)
 			defer ap.endTurn()
-			ap.unlockAppends()
+			ap.unlockAppends(later)
 		}()
 		_ = pause.Await(ctx, unlocked)
 	}
@@ -322,10 +324,11 @@ func (ap *appender) exclude(ctx context.Context, size int64) (admit func(), _ er
 }
 
 // releaseLock releases a lock that the client took for itself. It tries for as long as the service is unavailable.
-func (fs *FS) releaseLock(id rfs.InodeID, spec attr.LockSpec) {
+// ctx comes from detached.
+func (fs *FS) releaseLock(ctx context.Context, id rfs.InodeID, spec attr.LockSpec) {
 	spec.Type = attr.Unlock
 	// The call fails with ErrUnavailable when the soft timeout expires.
-	for errors.Is(fs.meta.Lock(fs.ctx, id, spec, false), rfs.ErrUnavailable) && fs.ctx.Err() == nil {
+	for errors.Is(fs.meta.Lock(ctx, id, spec, false), rfs.ErrUnavailable) && fs.ctx.Err() == nil {
 	}
 }
 

@@ -92,14 +92,14 @@ func (cl *cloner) clone(ctx context.Context, at int64, source rfs.InodeID, of at
 		return 0, err
 	}
 	var n int64
-	answered := make(chan struct{})
+	answered, later := make(chan struct{}), fs.detached(ctx)
 	go func() {
 		defer close(answered)
 		defer cl.gate.unlock(exclusively)
 		defer cl.lease.endUse()
 		defer grown()
 		var a attr.Attr
-		a, n, err = fs.meta.Clone(fs.ctx, cl.id, at, source, of)
+		a, n, err = fs.meta.Clone(later, cl.id, at, source, of)
 		cl.mu.Lock()
 		defer cl.mu.Unlock()
 		if cl.pending = false; err == nil {

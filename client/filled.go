@@ -311,7 +311,7 @@ func (er *endRepair) cutBack(ctx context.Context, decide func() (end int64, cuts
 		fs.log.Warn("the end of a file was lost before it was durable: the file is shorter now", "inode", er.id, "size", end)
 		_, err = f.ino.truncateAs(ctx, attr.SetAttr{Size: &end}, change{repairs: true})
 	}
-	er.appender.unlockAppends()
+	er.appender.unlockAppends(er.fs.detached(ctx))
 	er.appender.endTurn()
 	return errors.Join(err, f.Close(ctx))
 }

@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -9,9 +10,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"rfs"
 	"rfs/client"
 	"rfs/internal/base/fair"
 	"rfs/node"
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/session"
 	"rfs/transport"
@@ -90,4 +93,43 @@ func testABandwidthLimit(t *testing.T) {
 			t.Errorf("%+v: %d writes, %d reads, and %d writes of another user", c, writes, reads, others)
 		}
 	}
+}
+
+// namedOnly fails a test if a call that waits for earlier changes names no user.
+type namedOnly struct {
+	*session.Client
+	t *testing.T
+}
+
+func (m namedOnly) check(ctx context.Context, what string) context.Context {
+	if fair.Of(ctx).User == 0 {
+		m.t.Errorf("%s names no user", what)
+	}
+	return ctx
+}
+
+func (m namedOnly) Lock(ctx context.Context, id rfs.InodeID, spec attr.LockSpec, wait bool) error {
+	return m.Client.Lock(m.check(ctx, "Lock"), id, spec, wait)
+}
+
+func (m namedOnly) Precede(ctx context.Context, id rfs.InodeID) error {
+	return m.Client.Precede(m.check(ctx, "Precede"), id)
+}
+
+func TestWorkOnASharedFileNamesItsUser(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, ctx := newCluster(t), fair.With(t.Context(), fair.Key{User: 1})
+		c := metatest.Must[*node.Cluster](t)(d.Connect())
+		cfg := client.Config{Meta: namedOnly{c.Meta, t}, Transport: c.Transport, Arena: c.Arena}
+		fs := metatest.Must[*client.FS](t)(client.New(t.Context(), cfg))
+		t.Cleanup(func() { metatest.OK(t, errors.Join(fs.Close(context.Background()), c.Close())) })
+		log := createFile(t, fs, "/log")
+		metatest.Must[int](t)(log.WriteAt(ctx, lineOf('a', 0), 0))
+		other := metatest.Must[*client.File](t)(newClient(t, d).Open(ctx, log.Inode(), client.OpenWrite))
+		for _, f := range []*client.File{other, log} {
+			_, _, err := f.Append(ctx, lineOf('a', 1))
+			metatest.OK(t, err)
+		}
+		metatest.Must[attr.Attr](t)(fs.Setattr(ctx, log.Inode(), attr.SetAttr{Size: new(int64(1))}))
+	})
 }
