@@ -114,6 +114,7 @@ type FS struct {
 	disk      diskCache
 	streak    streak
 	limits    bandwidth.Limits
+	preceding atomic.Int64 // buffered bytes that wait for earlier names (precede.go)
 
 	mu           sync.Mutex // guards the next five fields; acquired before an inode's mu
 	inodes       map[rfs.InodeID]*inode

@@ -99,7 +99,7 @@ func (f *File) WriteAt(ctx context.Context, p []byte, off int64) (n int, err err
 	if off < 0 {
 		return 0, fmt.Errorf("write at offset %d: %w", off, rfs.ErrInvalid)
 	}
-	if err := f.ino.fs.awaitLimit(ctx, f.ino.id, len(p), anyTime); err != nil {
+	if err := f.ino.fs.admitWrite(ctx, f.ino.id, len(p)); err != nil {
 		return 0, err
 	}
 	if err := f.beginChange(ctx, change{use: toWrite}); err != nil {
@@ -115,7 +115,7 @@ func (f *File) WriteAt(ctx context.Context, p []byte, off int64) (n int, err err
 // Append writes p at the end of the file, wherever that is when it is called,
 // and returns the offset. Appends of several clients do not overlap.
 func (f *File) Append(ctx context.Context, p []byte) (off int64, n int, err error) {
-	if err := f.ino.fs.awaitLimit(ctx, f.ino.id, len(p), anyTime); err != nil {
+	if err := f.ino.fs.admitWrite(ctx, f.ino.id, len(p)); err != nil {
 		return 0, 0, err
 	}
 	if err := f.beginChange(ctx, change{use: toWrite}); err != nil {

@@ -133,3 +133,39 @@ func TestWorkOnASharedFileNamesItsUser(t *testing.T) {
 		metatest.Must[attr.Attr](t)(fs.Setattr(ctx, log.Inode(), attr.SetAttr{Size: new(int64(1))}))
 	})
 }
+
+// stoppedGroup lets the stripes of user 1 wait for earlier names until it is back.
+type stoppedGroup struct {
+	*session.Client
+	back chan struct{}
+}
+
+func (m stoppedGroup) Precede(ctx context.Context, id rfs.InodeID) error {
+	if fair.Of(ctx).User == 1 {
+		<-m.back
+	}
+	return m.Client.Precede(ctx, id)
+}
+
+func TestStripesThatWaitForNamesLeaveMemoryToOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := metatest.Must[*node.Cluster](t)(newCluster(t).Connect())
+		meta, p := stoppedGroup{c.Meta, make(chan struct{})}, make([]byte, 1<<20)
+		cfg := client.Config{Meta: meta, Transport: c.Transport, Arena: c.Arena, Memory: 16 << 20, StreamMemory: -1}
+		fs := metatest.Must[*client.FS](t)(client.New(t.Context(), cfg))
+		t.Cleanup(func() { metatest.OK(t, errors.Join(fs.Close(context.Background()), c.Close())) })
+		stuck, other := createFile(t, fs, "/stuck"), createFile(t, fs, "/other")
+		metatest.Must[int](t)(stuck.WriteAt(t.Context(), p[:1], 0))
+		metatest.OK(t, stuck.Sync(t.Context()))
+		var writes sync.WaitGroup
+		defer writes.Wait()
+		defer close(meta.back)
+		for i := range int64(8) {
+			writes.Go(func() { stuck.WriteAt(fair.With(t.Context(), fair.Key{User: 1}), p, i<<20) })
+			synctest.Wait()
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		metatest.Must[int](t)(other.WriteAt(ctx, p, 0))
+	})
+}
