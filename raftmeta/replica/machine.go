@@ -113,6 +113,9 @@ func (m *machine) changeMembers(t *state.Tx, c *group.Change) {
 	for _, x := range c.Added {
 		m.st.AddMember(x.ID, x.Addr)
 	}
+	for _, x := range c.Moved {
+		m.st.MoveMember(x.ID, x.Addr)
+	}
 	for _, id := range c.Removed {
 		m.st.DropMember(id)
 	}

@@ -70,6 +70,8 @@ type Options struct {
 	MaxGrants int
 	// First has the addresses of the cluster's first Raft group, which the replicas of further groups follow. Default:
 	// Addr.
+	//
+	// The replicas of all groups also look there for members that have a new address.
 	First []transport.Addr
 	// Domain is the failure domain of the host. The replicas of a new group are placed in different ones.
 	Domain string
@@ -176,7 +178,7 @@ func open(opts Options) (_ *Replica, err error) {
 	r.group, err = group.Open(group.Config{
 		Dir: opts.Dir, FS: opts.FS, Addr: opts.Addr, Transport: opts.Transport, Arena: opts.Arena, Log: opts.Logger, Join: opts.Join,
 		Tick: opts.Tick, LogEntries: opts.LogEntries, LogBytes: opts.LogBytes, CacheBytes: opts.CacheBytes, Version: opts.newest,
-		AwayBytes: opts.awayBytes, Number: opts.number,
+		AwayBytes: opts.awayBytes, Number: opts.number, Listed: opts.First,
 		OnFsync: func(took time.Duration) {
 			r.gates.synced(took)
 			r.handover.flushes.add(took)

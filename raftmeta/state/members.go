@@ -46,6 +46,14 @@ func (c *cluster) AddMember(id uint64, addr transport.Addr) {
 	}
 }
 
+// MoveMember gives a replica a new address, unless it has been removed. It must be called within Update.
+func (c *cluster) MoveMember(id uint64, addr transport.Addr) {
+	c.members.Members = slices.Clone(c.members.Members) // others may be reading the list
+	if m := c.members.Member(id); m != nil {
+		m.Addr = addr
+	}
+}
+
 // DropMember removes a replica from the list. It must be called within Update.
 func (c *cluster) DropMember(id uint64) {
 	var ms []attr.Member

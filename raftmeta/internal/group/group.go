@@ -38,6 +38,8 @@ type Config struct {
 	OnFsync    func(time.Duration) // may be nil
 	// Number is that of the group among those of its cluster. Requests to the other replicas carry it.
 	Number uint32
+	// Listed has the addresses at which the replica looks for members that have moved (moved.go).
+	Listed []transport.Addr
 
 	// AwayBytes is the least size to which the log may grow for a silent member: see retention. With 0 it does not grow.
 	AwayBytes  int64
@@ -119,7 +121,7 @@ func Open(cfg Config) (*Group, error) {
 	g := &Group{
 		cfg: cfg, log: cfg.Log, done: make(chan struct{}),
 		inbox: make(chan *delivery, 256), proposals: make(chan *proposal, 1024), reads: make(chan *read, 1024), calls: make(chan func(), 64),
-		peers: peers{to: map[uint64]*peer{}, hint: map[uint64]transport.Addr{}},
+		peers: peers{to: map[uint64]*peer{}, hint: map[uint64]transport.Addr{}, moved: map[uint64]move{}},
 		pipe:  newPipeline(), waiting: waiting{byID: map[RequestID][]*proposal{}},
 		loopState: loopState{
 			changes: map[uint64]chan error{}, alive: map[uint64]bool{}, snapshots: map[uint64]View{},
@@ -205,6 +207,7 @@ func (g *Group) Start() {
 	g.wg.Go(g.tendStore)
 	g.wg.Go(g.heal)
 	g.wg.Go(g.scrubStore)
+	g.wg.Go(g.findMoved)
 }
 
 // startRaft starts Raft from the log and the state in the store. half says which half of the key space holds the

@@ -73,6 +73,7 @@ type Entry struct {
 // A Change is a membership change.
 type Change struct {
 	Added   []attr.Member
+	Moved   []attr.Member // with their new addresses; since cluster version 9
 	Removed []uint64
 	Conf    *raftpb.ConfState // the configuration after the change
 	token   uint64            // identifies the waiting proposer

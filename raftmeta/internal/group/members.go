@@ -103,6 +103,8 @@ func (g *Group) applyChange(e *raftpb.Entry) (*Change, error) {
 		switch id := one.GetNodeId(); one.GetType() {
 		case raftpb.ConfChangeType_ConfChangeAddLearnerNode:
 			c.Added = append(c.Added, attr.Member{ID: id, Addr: said.Member.Addr})
+		case raftpb.ConfChangeType_ConfChangeUpdateNode:
+			c.Moved = append(c.Moved, attr.Member{ID: id, Addr: said.Member.Addr})
 		case raftpb.ConfChangeType_ConfChangeRemoveNode:
 			c.Removed = append(c.Removed, id)
 		}

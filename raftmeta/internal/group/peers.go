@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -30,6 +31,8 @@ type peers struct {
 	mu   sync.Mutex
 	to   map[uint64]*peer
 	hint map[uint64]transport.Addr // addresses of senders that were not yet known here as members
+
+	moved map[uint64]move
 }
 
 const (
@@ -53,6 +56,7 @@ type peer struct {
 	line transport.Line
 
 	endTransfer context.CancelFunc // of the last snapshot, or nil; it belongs to the loop
+	failing     atomic.Bool        // the last request has failed
 
 	mu        sync.Mutex
 	msgs      []*raftpb.Message
@@ -119,7 +123,7 @@ func (g *Group) updatePeers() {
 	now := map[uint64]transport.Addr{}
 	for _, m := range g.applied.Members {
 		if m.ID != g.ID() {
-			now[m.ID] = m.Addr
+			now[m.ID] = ps.addrOf(m)
 		}
 	}
 	for id, p := range ps.to {
@@ -244,7 +248,8 @@ func (g *Group) runPeer(ctx context.Context, p *peer) {
 			return
 		}
 		for msgs := p.dequeue(peerBatch, 1); len(msgs) > 0 && ctx.Err() == nil; msgs = p.dequeue(peerBatch, 1) {
-			if err := g.deliver(ctx, p, msgs); err != nil {
+			err := g.deliver(ctx, p, msgs)
+			if p.failing.Store(err != nil); err != nil {
 				g.post(func() { g.raft.ReportUnreachable(p.id) })
 				pause.For(ctx, peerPause)
 			}

@@ -61,7 +61,7 @@ func (g *Group) survey(ctx context.Context) survey {
 	asked := map[uint64]bool{self.id: true}
 	for next := g.healing.callers(); ; clear(next) {
 		for _, m := range members {
-			next[m.ID] = m.Addr
+			next[m.ID] = g.addrOf(m)
 		}
 		maps.DeleteFunc(next, func(id uint64, _ transport.Addr) bool { return asked[id] })
 		if len(next) == 0 {

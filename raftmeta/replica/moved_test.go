@@ -1,0 +1,117 @@
+package replica
+
+import (
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"rfs/internal/simnet"
+	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metatest"
+	"rfs/transport"
+)
+
+// A site is a cluster with two groups, whose hosts start with the addresses in listed.
+type site struct {
+	*cluster
+	listed []transport.Addr
+	warned atomic.Bool // a log has named r0 as silent
+}
+
+func newSite(t *testing.T, hosts int) *site {
+	c := &site{}
+	for i := range hosts {
+		c.listed = append(c.listed, transport.Addr{Network: "unix", Address: fmt.Sprint("r", i)})
+	}
+	c.cluster = began(t, hosts, func(o *Options) {
+		o.First, o.TargetLease, o.Logger = c.listed, productionLease, slog.New(slog.NewTextHandler(c, nil))
+	})
+	metatest.Must[attr.Group](t)(c.client().AddGroup(c.Ctx(), c.Addrs()...))
+	return c
+}
+
+func (c *site) Write(line []byte) (int, error) {
+	if s := string(line); strings.Contains(s, "does not answer at its address") && strings.Contains(s, "address=r0") {
+		c.warned.Store(true)
+	}
+	return len(line), nil
+}
+
+func (c *site) addrs(names string) (all []transport.Addr) {
+	for name := range strings.FieldsSeq(names) {
+		all = append(all, c.Addr(name))
+	}
+	return all
+}
+
+// restart gives the hosts these addresses, and this list of them.
+func (c *site) restart(at, listed string) {
+	for i := range c.Replicas {
+		c.Stop(i)
+	}
+	c.listed = c.addrs(listed)
+	for i, a := range c.addrs(at) {
+		c.Replicas[i].Addr = a
+		c.Start(i, false)
+	}
+}
+
+// stores reports whether both replicas of a host have these members.
+func (c *site) stores(host int, names string) bool {
+	has := func(r *Replica) bool {
+		same := func(m attr.Member, a transport.Addr) bool { return m.Addr == a }
+		return slices.EqualFunc(r.st.Summary().Members.Members, c.addrs(names), same)
+	}
+	return has(c.Replicas[host].R) && has(c.Replicas[host].R.Guests()[1])
+}
+
+func TestReplicasGetNewAddresses(t *testing.T) {
+	for _, at := range []string{"a b c", "r0 r1 c", "r1 r2 r0", "a"} {
+		simnet.Run(t, at, func(t *testing.T) {
+			c := newSite(t, len(strings.Fields(at)))
+			c.restart(at, at)
+			for i := range c.Replicas {
+				c.Eventually("new addresses", func() bool { return c.stores(i, at) })
+			}
+			c.Eventually("job in the further group", func() bool {
+				_, err := c.client().CreateJob(c.Ctx(), attr.JobSpec{Name: "j", Birth: attr.Birth{InGroup: true, Group: 1}})
+				return err == nil
+			})
+		})
+	}
+}
+
+func TestACopyOfAReplicaDoesNotTakeItsPlace(t *testing.T) {
+	for _, x := range []struct {
+		name, listed string
+		runs, warns  bool
+	}{
+		{"the original runs", "copy r1 r2", true, false},
+		{"the original is listed", "r0 copy r1 r2", false, false},
+		{"a listed host is silent", "alias copy r1 r2", false, true},
+		{"only the copy lists itself", "r1 r2", false, true},
+	} {
+		simnet.Run(t, x.name, func(t *testing.T) {
+			c := newSite(t, 3)
+			c.Stop(0)
+			disk := vfs.NewMem()
+			metatest.Must[bool](t)(vfs.Clone(c.Replicas[0].FS, disk, "store", "store"))
+			if c.restart("r0 r1 r2", x.listed); !x.runs {
+				c.Stop(0)
+			}
+			c.Replicas, c.listed = append(c.Replicas, &server{Addr: c.Addr("copy"), FS: disk}), c.addrs("copy r1 r2")
+			c.Start(3, false)
+			time.Sleep(15 * time.Second)
+			_ = c.Replicas[3].Stop() // it may have found out that its store is old
+			if c.Replicas = c.Replicas[:3]; !c.stores(1, "r0 r1 r2") || x.warns && !c.warned.Load() {
+				t.Errorf("the members are %v; warned: %v", c.Replicas[1].R.st.Summary().Members.Members, c.warned.Load())
+			}
+		})
+	}
+}
