@@ -11,7 +11,6 @@ import (
 
 	"rfs"
 	"rfs/chunkstore/internal/space"
-	"rfs/internal/base/spare"
 	"rfs/internal/vfs"
 )
 
@@ -81,11 +80,7 @@ func (s *Store) openSegments(refill bool) error {
 		return diskError("open target "+s.o.Dir, err)
 	}
 	s.sparse = u.Sparse
-	s.capacity = s.id.Capacity
-	if s.o.Capacity > 0 {
-		s.capacity = s.o.Capacity - s.o.Capacity%s.id.SegmentSize
-	}
-	s.reserve = cmp.Or(s.o.Reserve, spare.Bytes(s.capacity))
+	s.setCapacity(cmp.Or(max(s.o.Capacity, 0), s.id.Capacity))
 	s.o.MinAvail = cmp.Or(s.o.MinAvail, MinAvail(u))
 	if s.largeLanes = 1; u.SerialWrites {
 		s.largeLanes = serialLanes

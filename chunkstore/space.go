@@ -156,11 +156,7 @@ func (s *Store) Stat() (Usage, error) {
 	u := Usage{Capacity: s.capacity, Used: s.alloc.Used() * blockSize, Reserve: s.reserve, Segments: len(*s.segs.Load())}
 	u.Free = u.Capacity - u.Used - u.Reserve
 	if s.o.MinAvail >= 0 {
-		avail := disk.Avail - s.o.MinAvail
-		if !s.sparse { // the disk counts the free extents of preallocated segments as used, except for the holes
-			avail += int64(u.Segments)*s.id.SegmentSize - u.Used - s.holeBytes.Load()
-		}
-		u.Free = min(u.Free, avail)
+		u.Free = min(u.Free, disk.Avail-s.o.MinAvail+s.onDisk()-u.Used)
 		if s.diskFull = disk.Avail < s.o.MinAvail; s.diskFull { // Put refuses everything then
 			u.Free = 0
 		}

@@ -44,6 +44,8 @@ type Options struct {
 	// Capacity limits the space for shards, in bytes, rounded down to whole segments. If it is 0, Format uses 95% of
 	// the disk's available space, and Open uses the capacity that Format recorded.
 	Capacity int64
+	// Grow lets Open raise the recorded capacity to what Format would choose now, if Capacity is 0.
+	Grow bool
 	// SegmentSize is used only by Format. It is a multiple of 4 MiB up to 1 GiB. The default is 1 GiB, or at most an
 	// eighth of a small Capacity.
 	SegmentSize int64
@@ -109,7 +111,7 @@ func Format(o Options) error {
 	if err != nil {
 		return diskError("format "+o.Dir, err)
 	}
-	id := Identity{Format: FormatVersion, Cluster: o.ClusterID, Target: o.TargetID, Capacity: cmp.Or(o.Capacity, usage.Avail/20*19), SegmentSize: o.SegmentSize}
+	id := Identity{Format: FormatVersion, Cluster: o.ClusterID, Target: o.TargetID, Capacity: cmp.Or(o.Capacity, defaultCapacity(usage.Avail)), SegmentSize: o.SegmentSize}
 	if id.SegmentSize == 0 {
 		for id.SegmentSize = maxSegment; id.SegmentSize > minSegment && id.SegmentSize*8 > id.Capacity; id.SegmentSize /= 2 {
 		}
@@ -274,6 +276,9 @@ func Open(o Options) (_ *Store, err error) {
 	}
 	if err = s.markOpen(); err != nil {
 		return nil, err
+	}
+	if o.Grow && o.Capacity == 0 {
+		s.grow()
 	}
 	s.log.Info("target opened", "id", s.id.Target, "format", s.id.Format, "clean", s.recovery.Clean, "same_boot", s.recovery.SameBoot,
 		"used", s.alloc.Used()*blockSize, "capacity", s.capacity, "verified", s.recovery.Verified, "lost", s.recovery.Lost)

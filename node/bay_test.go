@@ -285,3 +285,22 @@ func testAllDisksAreFull(t *testing.T) {
 	three := writeRandom(t, fs, "/three", 3<<20+4711)
 	mustRead(t, connectFS(t, d), "/three", three)
 }
+
+func TestATargetUsesAnEnlargedDisk(t *testing.T) {
+	disk, state, cluster := vfs.NewDisk(0), t.TempDir(), rfs.NewUUID()
+	if err := disk.Mkdir("t"); err != nil {
+		t.Fatal(err)
+	}
+	for _, gib := range []struct{ disk, configured, want int64 }{{101, 0, 95}, {102, 0, 95}, {201, 50, 50}, {201, 0, 190}, {150, 0, 190}} {
+		disk.SetCapacity(gib.disk << 30)
+		target := config.Target{Dir: "t", Capacity: config.Size{Bytes: gib.configured << 30}}
+		s, err := openTarget(target, chunkstore.Options{FS: disk, ClusterID: cluster, Log: testLog(t)}, state, storeCaches{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		u, err := s.Stat()
+		if err := errors.Join(err, s.Close()); err != nil || u.Capacity>>30 != gib.want {
+			t.Errorf("%+v: the capacity is %d GiB, %v", gib, u.Capacity>>30, err)
+		}
+	}
+}

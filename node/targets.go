@@ -85,7 +85,7 @@ func openTarget(t config.Target, o chunkstore.Options, stateDir string, caches s
 	if err != nil {
 		return nil, err
 	}
-	o.Dir, o.TargetID, o.Capacity, o.Hold = t.Dir, id.Target, t.Capacity.Bytes, true
+	o.Dir, o.TargetID, o.Capacity, o.Hold, o.Grow = t.Dir, id.Target, t.Capacity.Bytes, true, true
 	defer caches.set(&o, cmp.Or(o.Capacity, id.Capacity))()
 	if was, err := recallTarget(stateDir, t.Dir); err == nil && was.Target == id.Target {
 		o.Opens = was.Opens
