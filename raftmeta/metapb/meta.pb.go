@@ -3395,6 +3395,7 @@ type Moved struct {
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
 	From          int64                  `protobuf:"varint,2,opt,name=from,proto3" json:"from,omitempty"` // offset in the old pack
 	To            int64                  `protobuf:"varint,3,opt,name=to,proto3" json:"to,omitempty"`     // in the new one
+	Pack          uint64                 `protobuf:"varint,4,opt,name=pack,proto3" json:"pack,omitempty"` // the old pack, if that is another one of the same slot; since version 9
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3446,6 +3447,13 @@ func (x *Moved) GetFrom() int64 {
 func (x *Moved) GetTo() int64 {
 	if x != nil {
 		return x.To
+	}
+	return 0
+}
+
+func (x *Moved) GetPack() uint64 {
+	if x != nil {
+		return x.Pack
 	}
 	return 0
 }
@@ -12357,11 +12365,12 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06Repack\x12\x12\n" +
 	"\x04pack\x18\x01 \x01(\x04R\x04pack\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\x04R\x04next\x12'\n" +
-	"\x05files\x18\x03 \x03(\v2\x11.rfs.metapb.MovedR\x05files\"A\n" +
+	"\x05files\x18\x03 \x03(\v2\x11.rfs.metapb.MovedR\x05files\"U\n" +
 	"\x05Moved\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x03R\x04from\x12\x0e\n" +
-	"\x02to\x18\x03 \x01(\x03R\x02to\"I\n" +
+	"\x02to\x18\x03 \x01(\x03R\x02to\x12\x12\n" +
+	"\x04pack\x18\x04 \x01(\x04R\x04pack\"I\n" +
 	"\x05Place\x12\x12\n" +
 	"\x04pack\x18\x01 \x01(\x04R\x04pack\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\rR\x05start\x12\x16\n" +

@@ -67,11 +67,12 @@ type pack struct {
 	layout      rfs.Layout  // shared by this pack and next; only the first stripe has bytes
 }
 
-// isSparse reports whether a pack is under half full, and a rewrite would free at least a block. A pack whose bytes
-// are shared by clones is never rewritten, because its files cannot be found by their numbers.
-func (x *pack) isSparse() bool {
-	return x.first != 0 && 2*x.live < x.size && x.size-x.live >= rfs.BlockSize
-}
+// isSparse reports whether a pack is under half full, and can shrink.
+func (x *pack) isSparse() bool { return x.canShrink() && 2*x.live < x.size }
+
+// canShrink reports whether a rewrite would free at least a block. A pack whose bytes are shared by clones is never
+// rewritten, because its files cannot be found by their numbers.
+func (x *pack) canShrink() bool { return x.first != 0 && x.size-x.live >= rfs.BlockSize }
 
 func (x *pack) encode() []byte {
 	e := codec.NewEncoder(68)
@@ -197,8 +198,8 @@ func (ps *packs) repack(t *Tx, op *metapb.Repack) *metapb.Response {
 	id, next := rfs.InodeID(op.GetPack()), rfs.InodeID(op.GetNext())
 	x := t.readPack(id)
 	switch {
-	case x == nil || next != 0 && next != x.next || next == 0 && x.since == 0: // gone, not sparse, or superseded
-		return metapb.Refused(wire.StatusStale)
+	case x == nil || next != 0 && next != x.next || next == 0 && x.since == 0 && !ps.maySqueeze(t, id, x):
+		return metapb.Refused(wire.StatusStale) // gone, superseded, or not worth a rewrite
 	case next != 0:
 		x.next = 0
 		ps.putPack(t, id, x, t.now)
@@ -225,8 +226,12 @@ func (ps *packs) movePacked(t *Tx, op *metapb.Repack, l rfs.Layout) {
 	next := rfs.InodeID(op.GetNext())
 	for _, f := range op.GetFiles() {
 		n := t.readAnyNode(rfs.InodeID(f.GetInode()))
-		if n == nil || n.Place.Pack != rfs.InodeID(op.GetPack()) || n.Place.Off != f.GetFrom() || ps.grants.isCached(n.Inode) {
+		from := rfs.InodeID(cmp.Or(f.GetPack(), op.GetPack()))
+		if n == nil || n.Place.Pack != from || n.Place.Off != f.GetFrom() || ps.grants.isCached(n.Inode) {
 			continue
+		}
+		if f.GetPack() != 0 {
+			t.keepForBackups(from)
 		}
 		n.Place.Pack, n.Place.Off = next, f.GetTo()
 		ps.count(t, n)
@@ -237,7 +242,7 @@ func (ps *packs) movePacked(t *Tx, op *metapb.Repack, l rfs.Layout) {
 	}
 }
 
-// A SparsePack is a pack that is under half full.
+// A SparsePack is a pack that is worth a rewrite.
 type SparsePack struct {
 	Pack   rfs.InodeID
 	Layout rfs.Layout

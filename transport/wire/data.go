@@ -49,7 +49,8 @@ import (
 //	          flag 1 of a PURGE: answer when it is durable;
 //	          of an EXTENTS: no ends, but settle the versions in doubt, since version 4
 //	RELAY     80 targets 4 | bytes of the list 4 | 88 target 16 x targets | list of inodes
-//	REPACK    80 inode of the new pack 8 | parts 4 | reserved 4 | 96 (off 4 | len 4) x parts      inode: the pack
+//	REPACK    80 inode of the new pack 8 | parts 4 | flags 4 | 96 (off 4 | len 4) x parts      inode: the pack
+//	          with flag 1, since cluster version 9: pack 8 x parts follow      inode: the new pack
 //	FREE      80 from 8 | to 8
 //	          offsets in the object
 //	GATHER    80 tag 16 | nseg 4 | reserved 4 | 104 segment 12 x nseg

@@ -86,7 +86,7 @@ func New(ctx context.Context, cfg Config) *Keeper {
 	age, drain := &ager{term: t}, &drainer{term: t}
 	deletion := &deleter{term: t, targets: k.Targets, first: firstCursors{}, busy: map[rfs.TargetID]bool{}}
 	passes := []func() rest{
-		t.releaseLeftovers, t.countDirs, t.sweepTrims, t.cleanJobs, t.repackSparse, t.noteNames,
+		t.releaseLeftovers, t.countDirs, t.sweepTrims, t.cleanJobs, (&squeezer{Trash: k.Trash}).pass, t.noteNames,
 		deletion.pass, age.pass, k.Trash.pass, k.Sizes.pass,
 		drain.pass, t.syncSnapshots, tender{t, k.Trash}.pass, (&freer{term: t}).pass,
 	}

@@ -2,6 +2,8 @@ package keeper
 
 import (
 	"fmt"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"rfs"
@@ -33,7 +35,7 @@ func (t *term) repackSparse() rest {
 	if now := t.State.Summary(); now.Sparse == 0 || !now.Map.Has(placement.Version2) {
 		return idle
 	}
-	if t.Lags != nil && t.Lags() { // that replica may become the only survivor, and has the old places
+	if t.lags() {
 		return idle
 	}
 	began := time.Now()
@@ -41,14 +43,37 @@ func (t *term) repackSparse() rest {
 	if err != nil {
 		t.Log.Error("packs not read", "err", err)
 	}
-	failed := parallel.Each(packs, repackParallel, func(p state.SparsePack) error {
-		err := t.repack(&p)
-		if err != nil {
-			t.Log.Debug("pack not rewritten yet", "pack", p.Pack, "err", err)
+	return goOnIf(t.repackAll(slices.Collect(slices.Chunk(packs, 1))) == repackBatch).after(began)
+}
+
+// lags reports whether rewrites must wait for a replica. That may become the only survivor, and has the old places.
+func (t *term) lags() bool { return t.Lags != nil && t.Lags() }
+
+// A rewrite has the files of one new pack, by their old packs. These lie in one slot. The record of the first has the
+// attempt, so no other rewrite may begin with that pack.
+type rewrite = []state.SparsePack
+
+// repackAll returns how many rewrites have succeeded. Neighbours that read the same pack run one after the other.
+func (t *term) repackAll(all []rewrite) int {
+	var chains [][]rewrite
+	for i, r := range all {
+		if i == 0 || all[i-1][len(all[i-1])-1].Pack != r[0].Pack {
+			chains = append(chains, nil)
 		}
-		return err
+		chains[len(chains)-1] = append(chains[len(chains)-1], r)
+	}
+	var done atomic.Int64
+	_ = parallel.Each(chains, repackParallel, func(chain []rewrite) error {
+		for _, r := range chain {
+			if err := t.repack(r); err != nil {
+				t.Log.Debug("pack not rewritten yet", "pack", r[0].Pack, "err", err)
+			} else {
+				done.Add(1)
+			}
+		}
+		return nil
 	})
-	return goOnIf(len(packs) == repackBatch && failed == nil).after(began)
+	return int(done.Load())
 }
 
 // releasePacks frees some of the old packs that were kept for backups. It reports whether it has.
@@ -65,19 +90,30 @@ func (t *term) releasePacks() bool {
 	return due && t.execute(cmd.Wrap()) == nil
 }
 
-func (t *term) repack(p *state.SparsePack) error {
-	op := &metapb.Repack{Pack: uint64(p.Pack)}
-	var q wire.Repack
-	size := int64(0)
-	for _, f := range p.Files {
-		op.Files = append(op.Files, &metapb.Moved{Inode: uint64(f.Inode), From: f.Off, To: size})
-		size += f.Size
-		if n := len(q.Parts); n > 0 && int64(q.Parts[n-1].Off)+int64(q.Parts[n-1].Len) == f.Off {
-			q.Parts[n-1].Len += uint32(f.Size)
-			continue
+// requestsFor returns the command and the REPACK of a rewrite, and the size of the new pack.
+func requestsFor(r rewrite) (op *metapb.Repack, q wire.Repack, size int64) {
+	op = &metapb.Repack{Pack: uint64(r[0].Pack)}
+	for i, p := range r {
+		for j, f := range p.Files {
+			moved := &metapb.Moved{Inode: uint64(f.Inode), From: f.Off, To: size}
+			if op.Files, size = append(op.Files, moved), size+f.Size; i > 0 {
+				moved.Pack = uint64(p.Pack)
+			}
+			if j > 0 && p.Files[j-1].Off+p.Files[j-1].Size == f.Off {
+				q.Parts[len(q.Parts)-1].Len += uint32(f.Size)
+				continue
+			}
+			if q.Parts = append(q.Parts, wire.PackPart{Off: uint32(f.Off), Len: uint32(f.Size)}); len(r) > 1 {
+				q.From = append(q.From, p.Pack)
+			}
 		}
-		q.Parts = append(q.Parts, wire.PackPart{Off: uint32(f.Off), Len: uint32(f.Size)})
 	}
+	return op, q, size
+}
+
+func (t *term) repack(r rewrite) error {
+	p := &r[0]
+	op, q, size := requestsFor(r)
 	rep := t.Leader.Execute(t.ctx, &metapb.Command{Op: &metapb.Command_Repack{Repack: op}})
 	if err := errorOf(rep); err != nil {
 		return err
@@ -90,7 +126,7 @@ func (t *term) repack(p *state.SparsePack) error {
 	for {
 		rep := t.Leader.RecallAndExecute(t.ctx, &metapb.Command{Op: &metapb.Command_Repack{Repack: op}})
 		if !rep.GetPending() || t.ctx.Err() != nil {
-			t.Log.Debug("pack rewritten", "pack", p.Pack, "next", q.Next, "files", len(p.Files), "bytes", size, "status", rep.GetStatus())
+			t.Log.Debug("pack rewritten", "pack", p.Pack, "next", q.Next, "files", len(op.Files), "bytes", size, "status", rep.GetStatus())
 			return errorOf(rep)
 		}
 	}
@@ -104,11 +140,19 @@ func (t *term) copyPack(p *state.SparsePack, q *wire.Repack) (err error) {
 		return fmt.Errorf("no file of the pack is in a pool: %w", rfs.ErrStale)
 	}
 	sl := &pool.Slots[pool.SlotOf(p.Layout, 0)]
-	if q.Common, err = toLeader(m, pool, sl, p.Pack, 0, 0); err == nil {
+	named := p.Pack
+	if len(q.From) > 0 {
+		named = q.Next
+	}
+	if q.Common, err = toLeader(m, pool, sl, named, 0, 0); err == nil {
 		_, err = t.call(m, q.Target, wire.OpRepack, wire.AppendRepack(nil, q))
 	}
+	if err != nil {
+		return err
+	}
 	// The old pack goes next, so the new one must be as durable as after an fsync.
-	if err == nil && (!m.CanSync(pool, sl) || t.newestMap().Pool(pool.ID).Slots[sl.ID].Epoch != sl.Epoch) {
+	_, now, err := t.newestMap().Slot(p.Layout, 0)
+	if err == nil && (!m.CanSync(pool, sl) || now.Epoch != sl.Epoch) {
 		err = fmt.Errorf("a member of slot %d is away, or has restarted: %w", sl.ID, rfs.ErrUnavailable)
 	}
 	return err

@@ -206,11 +206,8 @@ func (tr *Trash) free(op *metapb.FreeTrash) (bytes int64, err error) {
 // freeing.
 func (tr *Trash) hasSettled() bool {
 	if tr.settled.IsZero() {
-		m := tr.State.Map()
-		for id, c := range tr.State.PurgeCursors() {
-			if m.IsUp(id) && c.At < tr.mark {
-				return false
-			}
+		if !tr.hasDeleted(tr.mark) {
+			return false
 		}
 		tr.settled = time.Now().Add(tr.TargetLease / 2)
 	}
@@ -219,5 +216,16 @@ func (tr *Trash) hasSettled() bool {
 	}
 	tr.starved.Store(false)
 	tr.freeing.Store(false)
+	return true
+}
+
+// hasDeleted reports whether all targets that are up have passed an entry of the queue of removed inodes.
+func (t *term) hasDeleted(entry uint64) bool {
+	m := t.State.Map()
+	for id, c := range t.State.PurgeCursors() {
+		if m.IsUp(id) && c.At < entry {
+			return false
+		}
+	}
 	return true
 }

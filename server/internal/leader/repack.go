@@ -9,14 +9,15 @@ import (
 	"rfs/server/internal/heal"
 	"rfs/server/internal/peer"
 	"rfs/server/stripe"
+	"rfs/transport"
 	"rfs/transport/wire"
 )
 
-// Repack copies the live bytes of a pack into a new pack on the same targets, at the request of the metadata leader.
+// Repack copies the live bytes of some packs into a new pack on the same targets, at the request of the metadata leader.
 //
-//	settle the pack              it is complete on all members
+//	settle each pack             it is complete on all members
 //	read its k data shards       as for a fold
-//	move the parts together      in the same memory: each moves towards the start
+//	put the parts together
 //	encode
 //	PREPARE to all               as complete, since no name points to the new pack before the answer
 //	SYNC all                     the old pack may go after the answer
@@ -24,7 +25,7 @@ import (
 // If the reply does not reach the metadata leader, the new pack is deleted.
 func (ld *Leader) Repack(ctx context.Context, t *chore.Target, j heal.Job, r *wire.Repack) error {
 	j.InBackground(t.ID)
-	if err := ld.newFolding(t, j).repack(ctx, r); err != nil {
+	if err := ld.repack(ctx, t, j, r); err != nil {
 		ld.Counts.RepackErrors.Add(1)
 		return err
 	}
@@ -32,34 +33,57 @@ func (ld *Leader) Repack(ctx context.Context, t *chore.Target, j heal.Job, r *wi
 	return nil
 }
 
-func (f *folding) repack(ctx context.Context, r *wire.Repack) error {
+func (ld *Leader) repack(ctx context.Context, t *chore.Target, j heal.Job, r *wire.Repack) (err error) {
+	var live []byte
+	for at := 0; ; {
+		end := len(r.Parts)
+		if len(r.From) > 0 {
+			for j.Inode, end = r.From[at], at+1; end < len(r.From) && r.From[end] == j.Inode; {
+				end++
+			}
+		}
+		f := ld.newFolding(t, j)
+		if live, err = f.appendParts(ctx, live, r.Parts[at:end]); err != nil {
+			return err
+		}
+		if int64(len(live)) > j.Slot.Pool.Layout(0).StripeSize() {
+			return fmt.Errorf("pack %v: the parts exceed a stripe: %w", r.Next, rfs.ErrInvalid)
+		}
+		if at = end; at == len(r.Parts) {
+			return f.writePack(ctx, r.Next, live)
+		}
+	}
+}
+
+// appendParts appends some parts of the pack to live.
+func (f *folding) appendParts(ctx context.Context, live []byte, parts []wire.PackPart) ([]byte, error) {
 	// A reader may preempt the repack, which is then tried again later.
 	ctx, unlock, err := f.locks.LockUntilWanted(ctx, f.Stripe, true)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer unlock()
-	if err := f.openPack(ctx, r.Parts); err != nil {
-		return err
+	if err := f.openPack(ctx, parts); err != nil {
+		return nil, err
 	}
 	done, err := f.StartHeavy(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer done()
 	defer f.free()
 	if err := f.read(ctx); err != nil {
-		return err
+		return nil, err
 	}
-	f.Inode = r.Next
-	f.compact(r.Parts)
-	if err := f.encode(); err != nil {
-		return err
+	l := f.Slot.Pool.Layout(0)
+	for _, p := range parts {
+		for from, end := int64(p.Off), int64(p.Off)+int64(p.Len); from < end; {
+			shard, at, n := l.Locate(from)
+			n = min(n, uint32(end-from))
+			live, from = append(live, f.shards[shard].Bytes()[at:at+n]...), from+int64(n)
+		}
 	}
-	if err := f.eachMember(func(i int) error { return f.store(ctx, i) }); err != nil {
-		return err
-	}
-	return f.flushAll(ctx)
+	return live, nil
 }
 
 // openPack settles the pack, and checks that all members have their shards of it.
@@ -92,23 +116,35 @@ func (f *folding) openPack(ctx context.Context, parts []wire.PackPart) error {
 	return f.CheckEmpty(ctx, &f.base, f.stored)
 }
 
-// compact moves the parts to the start of the stripe, one after the other, and cuts off the rest.
-func (f *folding) compact(parts []wire.PackPart) {
-	l, to := f.Slot.Pool.Layout(0), int64(0)
-	for _, p := range parts {
-		for from, end := int64(p.Off), int64(p.Off)+int64(p.Len); from < end; {
-			src, at, n := l.Locate(from)
-			dst, off, avail := l.Locate(to)
-			n = min(n, avail, uint32(end-from))
-			copy(f.shards[dst].Bytes()[off:off+n], f.shards[src].Bytes()[at:at+n])
-			from, to = from+int64(n), to+int64(n)
-		}
+// writePack makes a new pack durable, under the tag of the pack that f has read.
+func (f *folding) writePack(ctx context.Context, pack rfs.InodeID, live []byte) error {
+	done, err := f.StartHeavy(ctx)
+	if err != nil {
+		return err
 	}
+	defer done()
+	defer f.free()
+	l, size := f.Slot.Pool.Layout(0), int64(len(live))
+	f.Inode, f.shards = pack, make([]transport.Buf, len(f.length))
 	for i := range f.shards {
-		if f.length[i] = l.ShardLen(uint8(i), to); f.shards[i] != nil {
-			f.shards[i] = peer.Prefix(f.shards[i], int(f.length[i]))
+		if f.length[i] = l.ShardLen(uint8(i), size); f.length[i] == 0 {
+			continue
+		}
+		if f.shards[i], err = f.host.Memory.Get(ctx, int(f.length[i])); err != nil {
+			return err
 		}
 	}
+	for to := int64(0); to < size; {
+		shard, at, n := l.Locate(to)
+		to += int64(copy(f.shards[shard].Bytes()[at:], live[to:min(to+int64(n), size)]))
+	}
+	if err := f.encode(); err != nil {
+		return err
+	}
+	if err := f.eachMember(func(i int) error { return f.store(ctx, i) }); err != nil {
+		return err
+	}
+	return f.flushAll(ctx)
 }
 
 // store sends a member its shard of the new pack.
