@@ -111,6 +111,7 @@ type checker struct {
 	before saved // the state of the interrupted check that this one resumes
 	report report
 	lines  transport.Lines
+	abort  context.CancelCauseFunc // ends run
 
 	cmap    atomic.Pointer[placement.Map]
 	stripes atomic.Int64 // stripes checked so far
@@ -168,6 +169,8 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 func (c *checker) run(ctx context.Context) (err error) {
 	c.lines.T, c.heldUp = c.cfg.Transport, map[rfs.InodeID]bool{}
 	defer c.lines.Close()
+	ctx, c.abort = context.WithCancelCause(ctx)
+	defer c.abort(nil)
 	if c.group, err = c.cfg.Meta.Group(ctx, c.number); err != nil {
 		return err
 	}
@@ -238,12 +241,21 @@ func (c *checker) addTo(r *Result) {
 
 func (c *checker) newest() *placement.Map { return c.cmap.Load() }
 
+var errPoolRemoved = fmt.Errorf("a pool was removed during the check: check again: %w", rfs.ErrWouldBlock)
+
 func (c *checker) refresh(ctx context.Context) error {
 	m, err := c.cfg.Meta.RefreshMap(ctx)
-	if err == nil {
-		c.cmap.Store(m)
+	if err != nil {
+		return err
 	}
-	return err
+	// The checker keeps a map with all pools that it has seen, since its findings refer to their slots.
+	isGone := func(p placement.Pool) bool { return m.IsRemoved(p.ID) }
+	if was := c.newest(); was != nil && slices.ContainsFunc(was.Pools, isGone) {
+		c.abort(errPoolRemoved)
+		return errPoolRemoved
+	}
+	c.cmap.Store(m)
+	return nil
 }
 
 // skip records that a target was not checked completely.

@@ -43,7 +43,7 @@ type slotRef struct {
 // find returns the pool and the slot in a map.
 func (r slotRef) find(m *placement.Map) (*placement.Pool, *placement.Slot) {
 	p := m.Pool(r.pool)
-	return p, &p.Slots[r.slot] // pools are not removed, and keep their slots
+	return p, &p.Slots[r.slot] // see checker.refresh
 }
 
 // checkData compares the stripes in all slots with the inodes. Any slot may hold any file, so it lists all slots for

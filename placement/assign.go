@@ -29,11 +29,14 @@ import (
 // never changes, so a cluster that will grow needs the number for its final size.
 func DefaultSlots(targets int) int {
 	n := 64
-	for n < 16*targets {
+	for n < SlotsPerTarget*targets {
 		n *= 2
 	}
 	return n
 }
+
+// SlotsPerTarget is how many slots a pool should have for each target: see DefaultSlots.
+const SlotsPerTarget = 16
 
 // MaxSlots is the largest number of slots of a pool.
 const MaxSlots = 1 << 20

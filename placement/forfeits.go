@@ -15,8 +15,9 @@ func (m *Map) noteForfeit(p *Pool, s *Slot) {
 	s.Forfeited = s.Forfeited || s.Forfeiting
 }
 
-// LastForfeit returns the highest Slot.ForfeitedAt. It visits all slots.
+// LastForfeit returns the highest Slot.ForfeitedAt, also of removed pools. It visits all slots.
 func (m *Map) LastForfeit() (last rfs.Epoch) {
+	last = m.Removals.LastForfeit
 	for _, s := range m.slots {
 		last = max(last, s.ForfeitedAt)
 	}

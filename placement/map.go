@@ -26,6 +26,7 @@ type Map struct {
 	// RebuildWithin is the time from the failure of a target to the end of its rebuild that the admin has asked for,
 	// or 0. It needs Version8.
 	RebuildWithin time.Duration
+	Removals      Removals
 
 	targets *Numbers // positions in Targets; see Index
 	nodes   *Numbers
@@ -256,6 +257,9 @@ func (m *Map) PoolByName(name string) *Pool {
 // Slot returns the pool and the slot of the given stripe of a file with the layout.
 func (m *Map) Slot(l rfs.Layout, stripe uint32) (*Pool, *Slot, error) {
 	p := m.Pool(l.Pool)
+	if p == nil && m.IsRemoved(l.Pool) { // a restore has brought the file back
+		return nil, nil, fmt.Errorf("pool %d has been removed: %w", l.Pool, rfs.ErrCorrupt)
+	}
 	if p == nil {
 		return nil, nil, fmt.Errorf("pool %d: not in the map of epoch %d: %w", l.Pool, m.Epoch, rfs.ErrStaleEpoch)
 	}

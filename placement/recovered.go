@@ -12,6 +12,7 @@ const EpochLeap rfs.Epoch = 1 << 16
 func Recovered(m *Map) *Map {
 	next := m.next().cloneTargets()
 	next.Epoch += EpochLeap
+	next.Removals.Closed = 0 // the pool may have users again
 	for i := range next.Targets {
 		next.Targets[i].State = Down
 	}

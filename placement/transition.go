@@ -283,7 +283,11 @@ func AddPoolOn(m *Map, name string, s Scheme, unit, cell uint32, nslots int, mem
 	unit, nslots = cmp.Or(unit, rfs.DefaultUnit), cmp.Or(nslots, DefaultSlots(len(m.Targets)))
 	p := Pool{Name: name, Scheme: s, Unit: unit, Cell: cmp.Or(cell, min(rfs.DefaultCell, unit))}
 	for i := range m.Pools {
-		p.ID = max(p.ID, m.Pools[i].ID+1)
+		last := max(m.Pools[i].ID, m.Removals.Highest)
+		if last+2 < last { // fsck counts pools from 1
+			return nil, fmt.Errorf("pool %s: the numbers of pools are used up: %w", name, rfs.ErrNoSpace)
+		}
+		p.ID = max(p.ID, last+1)
 	}
 	err := s.Validate()
 	if err == nil {

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"io"
 	"time"
 
@@ -142,14 +143,32 @@ With several metadata groups, the command warns of each that would have no major
 const longestMaintenance = 30 * 24 * time.Hour
 
 func newPool(o *options) *cobra.Command {
-	c := &cobra.Command{Use: "pool", Short: "List and create pools", Example: "  rfs pool ls\n  rfs pool create default ec:4+2"}
-	c.AddCommand(newPoolCreate(o), &cobra.Command{
+	c := &cobra.Command{Use: "pool", Short: "List, create and remove pools", Example: "  rfs pool ls\n  rfs pool create default ec:4+2"}
+	c.AddCommand(newPoolCreate(o), newPoolRemove(o), &cobra.Command{
 		Use: "ls", Short: "List the pools", Example: "  rfs pool ls --json", Args: cli.Args(cobra.NoArgs),
 		RunE: o.withMap(func(_ context.Context, c *cobra.Command, _ *node.Cluster, m *placement.Map, _ []string) error {
 			return answer(o, c, admin.PoolsOf(m), nil, admin.ShowPools)
 		}),
 	})
 	return c
+}
+
+func newPoolRemove(o *options) *cobra.Command {
+	return o.withRecalls(&cobra.Command{
+		Use:   "rm NAME",
+		Short: "Remove a pool that nothing uses",
+		Long: `Remove a pool. That fails, and names a user, while a file, directory, job, snapshot or trash uses
+the pool. The first pool cannot be removed.
+
+All metadata groups must answer, and each reads all its inodes twice. Give --timeout if that takes
+more than 5 minutes. If the command is interrupted, run it again.`,
+		Example:           "  rfs pool rm trial",
+		Args:              cli.Args(cobra.ExactArgs(1)),
+		ValidArgsFunction: o.complete(inMap(poolNames)),
+		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, args []string) error {
+			return confirm(c, cl.Meta.RemovePool(ctx, args[0]), "pool %s is removed", args[0])
+		}),
+	})
 }
 
 func newPoolCreate(o *options) *cobra.Command {
@@ -175,7 +194,15 @@ be changed.`,
 			}
 			return o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, _ []string) error {
 				id, err := cl.Meta.CreatePool(ctx, spec)
-				return confirm(c, err, "pool %s (%d) is %v", spec.Name, id, spec.Scheme)
+				if err := confirm(c, err, "pool %s (%d) is %v", spec.Name, id, spec.Scheme); err != nil {
+					return err
+				}
+				if m, err := cl.Meta.RefreshMap(ctx); err == nil && m.Pool(id) != nil { // the pool exists anyway
+					n := len(m.Pool(id).Slots)
+					fmt.Fprintf(c.OutOrStdout(), "its %d slots suit up to %d targets; more targets fill less evenly (see --slots)\n",
+						n, max(n/placement.SlotsPerTarget, spec.Scheme.Width()))
+				}
+				return nil
 			})(c, args)
 		},
 	}

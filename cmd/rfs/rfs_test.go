@@ -240,6 +240,12 @@ func (s *story) listings(t *testing.T) {
 	s.must("pool", "create", "copies", "replica:3", "--slots", "4")
 	s.fails(4, "rfs pool ls", "mkdir", "--pool", "copy", "/copies")
 	s.must("mkdir", "--pool", "copies", "/copies")
+	s.fails(cli.ExitError, `used by the directory "copies"`, "pool", "rm", "copies")
+	if out := s.must("pool", "create", "trial", "replica:2", "--slots", "48"); !strings.Contains(out, "up to 3 targets") {
+		t.Errorf("pool create: %s", out)
+	}
+	s.must("pool", "rm", "trial")
+	s.fails(4, "rfs pool ls", "pool", "rm", "trial")
 }
 
 func (s *story) files(dir string) {

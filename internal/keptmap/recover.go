@@ -120,7 +120,9 @@ func continued(from, newest *placement.Map, v placement.Version) *placement.Map 
 	m := &placement.Map{
 		ClusterID: from.ClusterID, Version: v, Epoch: newest.Epoch, RebuildWithin: from.RebuildWithin,
 		Nodes: slices.Clone(newest.Nodes), Targets: slices.Clone(from.Targets), Pools: slices.Clone(from.Pools),
+		Removals: from.Removals,
 	}
+	m.Removals.Highest = max(from.Removals.Highest, newest.Removals.Highest)
 	for _, n := range from.Nodes {
 		if newest.Node(n.ID) == nil {
 			m.Nodes = append(m.Nodes, n)

@@ -227,6 +227,7 @@ func (h *MapHistory) encode(from rfs.Epoch) []byte {
 	}
 	e.holders(m, func(i, j int) bool { return h.slots[i][j].changed > from })
 	e.U32(h.sum)
+	e.removals(m.Removals)
 	return e
 }
 
@@ -304,6 +305,7 @@ func Advance(m *placement.Map, difference []byte) (*placement.Map, error) {
 	}
 	d.holders(&next)
 	sum := d.U32()
+	d.removals(&next)
 	d.Rest() // fields of a later version
 	if err := d.End("difference of the cluster map"); err != nil {
 		return nil, err

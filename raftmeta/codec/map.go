@@ -48,7 +48,22 @@ func EncodeMap(m *placement.Map) []byte {
 	}
 	e.settings(m)
 	e.holders(m, func(int, int) bool { return true })
+	e.removals(m.Removals)
 	return e
+}
+
+// removalsMark begins the optional placement.Removals of a map or a difference.
+const removalsMark = 'R'
+
+func (e *Encoder) removals(r placement.Removals) {
+	if r != (placement.Removals{}) {
+		e.U8(removalsMark)
+		e.U16(uint16(r.Closed))
+		e.num(uint64(r.ClosedAt))
+		e.U16(uint16(r.Highest))
+		e.num(uint64(r.LastForfeit))
+		e.U64(r.Losses)
+	}
 }
 
 // holders appends Stale and Forfeited of the slots for which sent is true. They follow the version, so that an older
@@ -194,6 +209,7 @@ func DecodeMap(b []byte) (*placement.Map, error) {
 	}
 	d.settings(m)
 	d.holders(m)
+	d.removals(m)
 	d.Rest() // fields of a later version
 	if err := d.End("cluster map"); err != nil {
 		return nil, err
@@ -205,6 +221,15 @@ func DecodeMap(b []byte) (*placement.Map, error) {
 func (d *Decoder) settings(m *placement.Map) {
 	if m.Has(placement.Version8) {
 		m.RebuildWithin = time.Duration(d.num(1 << 63))
+	}
+}
+
+func (d *Decoder) removals(m *placement.Map) {
+	m.Removals = placement.Removals{}
+	if r := &m.Removals; m.Has(placement.Version9) && len(d.b) > 0 && d.U8() == removalsMark {
+		r.Closed, r.ClosedAt = rfs.PoolID(d.U16()), d.epoch()
+		r.Highest, r.LastForfeit, r.Losses = rfs.PoolID(d.U16()), d.epoch(), d.U64()
+		d.Check(r.Closed == 0 || m.Pool(r.Closed) != nil)
 	}
 }
 

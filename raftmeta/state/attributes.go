@@ -262,6 +262,9 @@ func (ns *names) setLayout(t *Tx, op *metapb.SetLayout) *metapb.Response {
 	if ns.cluster.cmap.Pool(rfs.PoolID(op.GetPool())) == nil {
 		return metapb.Refuse(wire.StatusNotFound, "there is no pool %d", op.GetPool())
 	}
+	if no := ns.cluster.refuseClosed(rfs.PoolID(op.GetPool())); no != nil {
+		return no
+	}
 	d.Layout.Pool = rfs.PoolID(op.GetPool())
 	d.Ctime = t.now
 	t.putNode(d)

@@ -84,6 +84,9 @@ func (bs *borders) makeOnce(t *Tx, k key, mk *grouppb.Make) *metapb.Response {
 
 func (bs *borders) makeTop(t *Tx, mk *grouppb.Make) *metapb.Response {
 	parent, op, from := &Inode{Attr: attr.FromPB(mk.GetParent())}, mk.GetOp(), mk.GetInherited()
+	if no := bs.cluster.refuseClosed(parent.Layout.Pool); no != nil {
+		return no
+	}
 	switch pool := parent.Layout.Pool; {
 	case bs.cluster.groups.self.GetClosed():
 		return metapb.Refuse(wire.StatusNotFound, "metadata group %d has been drained", bs.cluster.groups.number())

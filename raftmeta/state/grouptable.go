@@ -46,6 +46,8 @@ func (s *Machine) stepFirst(t *Tx, cmd *grouppb.Command) *metapb.Response {
 			return metapb.Refuse(wire.StatusInvalid, "the first group has no tops")
 		}
 		return s.borders.deliver(t, op.Deliver)
+	case *grouppb.Command_RemovePool:
+		return s.stepRemoval(t, op.RemovePool)
 	case *grouppb.Command_AdoptTop:
 		return s.borders.adopt(t, op.AdoptTop)
 	default:

@@ -170,6 +170,11 @@ func (js *jobs) createJob(t *Tx, op *metapb.CreateJob) *metapb.Response {
 	if op.GetPool() != "" && pool == nil {
 		return metapb.Refuse(wire.StatusNotFound, "there is no pool %q: `rfs pool ls` lists them", op.GetPool())
 	}
+	if pool != nil {
+		if no := js.cluster.refuseClosed(pool.ID); no != nil {
+			return no
+		}
+	}
 	if parent == nil {
 		rep := js.names.mknod(t, 0, &metapb.Mknod{Parent: uint64(rfs.RootInode), Name: []byte(JobsDir), Mode: attr.TypeDir | 0o755}, 0)
 		if rep.GetStatus() != 0 || rep.GetDelegated() != 0 {

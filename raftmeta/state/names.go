@@ -159,6 +159,8 @@ func (ns *names) newFile(t *Tx, dir *Inode, op attr.Creation, pick uint64) (*Ino
 	m, made := ns.cluster.cmap, op.GetMade()
 	p, start := m.Pool(dir.Layout.Pool), rfs.SlotID(made.GetStart())
 	switch {
+	case m.IsRemoved(dir.Layout.Pool): // a restore has brought the directory back
+		return nil, ns.cluster.refuseClosed(dir.Layout.Pool)
 	case p == nil:
 		return nil, metapb.Refuse(wire.StatusNoSpace, "there is no pool %d to put files in: make one (rfs pool create)", dir.Layout.Pool)
 	case made == nil:

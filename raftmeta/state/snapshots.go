@@ -172,6 +172,7 @@ func freeName(set *metapb.SnapshotSet, now int64) []byte {
 
 // losses returns a number that rises when a slot loses writes that were not flushed.
 func losses(m *placement.Map) (sum uint64) {
+	sum = m.Removals.Losses
 	for i := range m.Pools {
 		for j := range m.Pools[i].Slots {
 			sum += uint64(m.Pools[i].Slots[j].Lost.End)

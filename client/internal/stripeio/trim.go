@@ -61,7 +61,11 @@ func (ts *Targets) awaitDurable(ctx context.Context, m *placement.Map, p *placem
 	was, sameEpoch := slots(p), func(a, b placement.Slot) bool { return a.Epoch == b.Epoch }
 	for back := retryPause; ; {
 		news := ts.nextMap()
-		if same := slices.EqualFunc(was, slots(ts.Map().Pool(p.ID)), sameEpoch); !same || m.CanSyncAll(p, was) {
+		now := ts.Map().Pool(p.ID)
+		if now == nil {
+			return false, noPool(p.ID)
+		}
+		if same := slices.EqualFunc(was, slots(now), sameEpoch); !same || m.CanSyncAll(p, was) {
 			return same, nil
 		}
 		if err := ts.awaitMap(ctx, back.Next(), news); err != nil {

@@ -173,6 +173,9 @@ func (w *version) members(ctx context.Context) error {
 		news := w.ts.nextMap()
 		m := w.ts.Map()
 		pool, slot, err := m.Slot(w.obj.Layout, w.stripe)
+		if err != nil && m.IsRemoved(w.obj.Layout.Pool) {
+			return err
+		}
 		if err == nil && m.CanWrite(pool, slot) {
 			w.slot = slot
 			w.legs = w.legs[:0]

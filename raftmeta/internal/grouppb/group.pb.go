@@ -77,7 +77,7 @@ func (x Group_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Group_State.Descriptor instead.
 func (Group_State) EnumDescriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{6, 0}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{7, 0}
 }
 
 // Command is the content of a metapb.GroupCommand.
@@ -103,6 +103,7 @@ type Command struct {
 	//	*Command_AdoptTop
 	//	*Command_KeepPacks
 	//	*Command_ReleasePacks
+	//	*Command_RemovePool
 	Op            isCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -307,6 +308,15 @@ func (x *Command) GetReleasePacks() int64 {
 	return 0
 }
 
+func (x *Command) GetRemovePool() *PoolRemoval {
+	if x != nil {
+		if x, ok := x.Op.(*Command_RemovePool); ok {
+			return x.RemovePool
+		}
+	}
+	return nil
+}
+
 type isCommand_Op interface {
 	isCommand_Op()
 }
@@ -389,6 +399,11 @@ type Command_ReleasePacks struct {
 	ReleasePacks int64 `protobuf:"varint,18,opt,name=release_packs,json=releasePacks,proto3,oneof"` // the leader's own: a time that has passed, in Unix ns
 }
 
+type Command_RemovePool struct {
+	// To the first group, since version 9. The answer has metapb.Response.map_epoch.
+	RemovePool *PoolRemoval `protobuf:"bytes,30,opt,name=remove_pool,json=removePool,proto3,oneof"`
+}
+
 func (*Command_Add) isCommand_Op() {}
 
 func (*Command_Drain) isCommand_Op() {}
@@ -425,6 +440,70 @@ func (*Command_KeepPacks) isCommand_Op() {}
 
 func (*Command_ReleasePacks) isCommand_Op() {}
 
+func (*Command_RemovePool) isCommand_Op() {}
+
+// PoolRemoval is a step of the removal of a pool. A command without an epoch closes the pool, or with pool 0 opens the
+// closed one. A command with an epoch removes the pool.
+type PoolRemoval struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Pool          uint32                 `protobuf:"varint,1,opt,name=pool,proto3" json:"pool,omitempty"`
+	Epoch         uint32                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"` // of a map in which the pool is closed
+	Token         uint64                 `protobuf:"varint,3,opt,name=token,proto3" json:"token,omitempty"` // of a query: the sender's choice, the same when it asks again
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PoolRemoval) Reset() {
+	*x = PoolRemoval{}
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PoolRemoval) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PoolRemoval) ProtoMessage() {}
+
+func (x *PoolRemoval) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PoolRemoval.ProtoReflect.Descriptor instead.
+func (*PoolRemoval) Descriptor() ([]byte, []int) {
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *PoolRemoval) GetPool() uint32 {
+	if x != nil {
+		return x.Pool
+	}
+	return 0
+}
+
+func (x *PoolRemoval) GetEpoch() uint32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *PoolRemoval) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
 // KeepPacks comes before and after a backup. It keeps the packs that the backup names when they are rewritten.
 type KeepPacks struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -437,7 +516,7 @@ type KeepPacks struct {
 
 func (x *KeepPacks) Reset() {
 	*x = KeepPacks{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[1]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -449,7 +528,7 @@ func (x *KeepPacks) String() string {
 func (*KeepPacks) ProtoMessage() {}
 
 func (x *KeepPacks) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[1]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -462,7 +541,7 @@ func (x *KeepPacks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPacks.ProtoReflect.Descriptor instead.
 func (*KeepPacks) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{1}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *KeepPacks) GetLength() int64 {
@@ -499,6 +578,7 @@ type Query struct {
 	//	*Query_Keeps
 	//	*Query_Time
 	//	*Query_SnapshotsOf
+	//	*Query_PoolUser
 	Op            isQuery_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -506,7 +586,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[2]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -518,7 +598,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[2]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -531,7 +611,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{2}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Query) GetOp() isQuery_Op {
@@ -613,6 +693,15 @@ func (x *Query) GetSnapshotsOf() uint32 {
 	return 0
 }
 
+func (x *Query) GetPoolUser() *PoolRemoval {
+	if x != nil {
+		if x, ok := x.Op.(*Query_PoolUser); ok {
+			return x.PoolUser
+		}
+	}
+	return nil
+}
+
 type isQuery_Op interface {
 	isQuery_Op()
 }
@@ -649,6 +738,10 @@ type Query_SnapshotsOf struct {
 	SnapshotsOf uint32 `protobuf:"varint,8,opt,name=snapshots_of,json=snapshotsOf,proto3,oneof"` // a user; the answer is the Count for Policy.user_snapshots. Since version 9
 }
 
+type Query_PoolUser struct {
+	PoolUser *PoolRemoval `protobuf:"bytes,9,opt,name=pool_user,json=poolUser,proto3,oneof"` // the answer is "not empty" if the group uses the pool. Since version 9
+}
+
 func (*Query_Follow) isQuery_Op() {}
 
 func (*Query_Owner) isQuery_Op() {}
@@ -665,6 +758,8 @@ func (*Query_Time) isQuery_Op() {}
 
 func (*Query_SnapshotsOf) isQuery_Op() {}
 
+func (*Query_PoolUser) isQuery_Op() {}
+
 type Count struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	N             uint32                 `protobuf:"varint,1,opt,name=n,proto3" json:"n,omitempty"`
@@ -674,7 +769,7 @@ type Count struct {
 
 func (x *Count) Reset() {
 	*x = Count{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[3]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -686,7 +781,7 @@ func (x *Count) String() string {
 func (*Count) ProtoMessage() {}
 
 func (x *Count) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[3]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -699,7 +794,7 @@ func (x *Count) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Count.ProtoReflect.Descriptor instead.
 func (*Count) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{3}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Count) GetN() uint32 {
@@ -720,7 +815,7 @@ type Time struct {
 
 func (x *Time) Reset() {
 	*x = Time{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[4]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -732,7 +827,7 @@ func (x *Time) String() string {
 func (*Time) ProtoMessage() {}
 
 func (x *Time) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[4]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -745,7 +840,7 @@ func (x *Time) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Time.ProtoReflect.Descriptor instead.
 func (*Time) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{4}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Time) GetPassed() int64 {
@@ -776,7 +871,7 @@ type Table struct {
 
 func (x *Table) Reset() {
 	*x = Table{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[5]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -788,7 +883,7 @@ func (x *Table) String() string {
 func (*Table) ProtoMessage() {}
 
 func (x *Table) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[5]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -801,7 +896,7 @@ func (x *Table) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Table.ProtoReflect.Descriptor instead.
 func (*Table) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{5}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Table) GetVersion() uint64 {
@@ -853,7 +948,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[6]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -865,7 +960,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[6]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -878,7 +973,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{6}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Group) GetNumber() uint32 {
@@ -933,7 +1028,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[7]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -945,7 +1040,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[7]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -958,7 +1053,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{7}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Drain) GetGroup() uint32 {
@@ -990,7 +1085,7 @@ type Self struct {
 
 func (x *Self) Reset() {
 	*x = Self{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[8]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1002,7 +1097,7 @@ func (x *Self) String() string {
 func (*Self) ProtoMessage() {}
 
 func (x *Self) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[8]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1015,7 +1110,7 @@ func (x *Self) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Self.ProtoReflect.Descriptor instead.
 func (*Self) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{8}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Self) GetNumber() uint32 {
@@ -1089,7 +1184,7 @@ type Report struct {
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[9]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1101,7 +1196,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[9]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1114,7 +1209,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{9}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Report) GetSelf() *Self {
@@ -1271,7 +1366,7 @@ type News struct {
 
 func (x *News) Reset() {
 	*x = News{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[10]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1283,7 +1378,7 @@ func (x *News) String() string {
 func (*News) ProtoMessage() {}
 
 func (x *News) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[10]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1296,7 +1391,7 @@ func (x *News) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use News.ProtoReflect.Descriptor instead.
 func (*News) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{10}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *News) GetMapEpoch() uint32 {
@@ -1394,7 +1489,7 @@ type Calls struct {
 
 func (x *Calls) Reset() {
 	*x = Calls{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[11]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1406,7 +1501,7 @@ func (x *Calls) String() string {
 func (*Calls) ProtoMessage() {}
 
 func (x *Calls) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[11]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1419,7 +1514,7 @@ func (x *Calls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Calls.ProtoReflect.Descriptor instead.
 func (*Calls) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{11}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Calls) GetGroups() []uint32 {
@@ -1455,7 +1550,7 @@ type Followed struct {
 
 func (x *Followed) Reset() {
 	*x = Followed{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1467,7 +1562,7 @@ func (x *Followed) String() string {
 func (*Followed) ProtoMessage() {}
 
 func (x *Followed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[12]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1480,7 +1575,7 @@ func (x *Followed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Followed.ProtoReflect.Descriptor instead.
 func (*Followed) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{12}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Followed) GetMap() []byte {
@@ -1563,7 +1658,7 @@ type OwnerLimits struct {
 
 func (x *OwnerLimits) Reset() {
 	*x = OwnerLimits{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1575,7 +1670,7 @@ func (x *OwnerLimits) String() string {
 func (*OwnerLimits) ProtoMessage() {}
 
 func (x *OwnerLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[13]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1588,7 +1683,7 @@ func (x *OwnerLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerLimits.ProtoReflect.Descriptor instead.
 func (*OwnerLimits) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{13}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *OwnerLimits) GetIndex() uint64 {
@@ -1614,7 +1709,7 @@ type RateLimits struct {
 
 func (x *RateLimits) Reset() {
 	*x = RateLimits{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1626,7 +1721,7 @@ func (x *RateLimits) String() string {
 func (*RateLimits) ProtoMessage() {}
 
 func (x *RateLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[14]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1639,7 +1734,7 @@ func (x *RateLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateLimits.ProtoReflect.Descriptor instead.
 func (*RateLimits) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{14}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RateLimits) GetAll() []*metapb.RateLimit {
@@ -1669,7 +1764,7 @@ type Intent struct {
 
 func (x *Intent) Reset() {
 	*x = Intent{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1681,7 +1776,7 @@ func (x *Intent) String() string {
 func (*Intent) ProtoMessage() {}
 
 func (x *Intent) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[15]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1694,7 +1789,7 @@ func (x *Intent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Intent.ProtoReflect.Descriptor instead.
 func (*Intent) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{15}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Intent) GetId() uint64 {
@@ -1817,7 +1912,7 @@ type Undelete struct {
 
 func (x *Undelete) Reset() {
 	*x = Undelete{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1829,7 +1924,7 @@ func (x *Undelete) String() string {
 func (*Undelete) ProtoMessage() {}
 
 func (x *Undelete) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[16]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1842,7 +1937,7 @@ func (x *Undelete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Undelete.ProtoReflect.Descriptor instead.
 func (*Undelete) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{16}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Undelete) GetTop() uint64 {
@@ -1885,7 +1980,7 @@ type Notice struct {
 
 func (x *Notice) Reset() {
 	*x = Notice{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1897,7 +1992,7 @@ func (x *Notice) String() string {
 func (*Notice) ProtoMessage() {}
 
 func (x *Notice) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[17]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1910,7 +2005,7 @@ func (x *Notice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Notice.ProtoReflect.Descriptor instead.
 func (*Notice) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{17}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Notice) GetTop() uint64 {
@@ -1950,7 +2045,7 @@ type Stub struct {
 
 func (x *Stub) Reset() {
 	*x = Stub{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1962,7 +2057,7 @@ func (x *Stub) String() string {
 func (*Stub) ProtoMessage() {}
 
 func (x *Stub) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[18]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1975,7 +2070,7 @@ func (x *Stub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stub.ProtoReflect.Descriptor instead.
 func (*Stub) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{18}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Stub) GetOwnAccount() bool {
@@ -2035,7 +2130,7 @@ type Make struct {
 
 func (x *Make) Reset() {
 	*x = Make{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2047,7 +2142,7 @@ func (x *Make) String() string {
 func (*Make) ProtoMessage() {}
 
 func (x *Make) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[19]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2060,7 +2155,7 @@ func (x *Make) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Make.ProtoReflect.Descriptor instead.
 func (*Make) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{19}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Make) GetParent() *metapb.Attr {
@@ -2117,7 +2212,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2129,7 +2224,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[20]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2142,7 +2237,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{20}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Delivery) GetFrom() uint32 {
@@ -2177,7 +2272,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2189,7 +2284,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[21]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2202,7 +2297,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{21}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Finish) GetId() uint64 {
@@ -2244,7 +2339,7 @@ type Inherited struct {
 
 func (x *Inherited) Reset() {
 	*x = Inherited{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2256,7 +2351,7 @@ func (x *Inherited) String() string {
 func (*Inherited) ProtoMessage() {}
 
 func (x *Inherited) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[22]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2269,7 +2364,7 @@ func (x *Inherited) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inherited.ProtoReflect.Descriptor instead.
 func (*Inherited) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{22}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Inherited) GetTop() uint64 {
@@ -2397,7 +2492,7 @@ type InheritedRule struct {
 
 func (x *InheritedRule) Reset() {
 	*x = InheritedRule{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2409,7 +2504,7 @@ func (x *InheritedRule) String() string {
 func (*InheritedRule) ProtoMessage() {}
 
 func (x *InheritedRule) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[23]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2422,7 +2517,7 @@ func (x *InheritedRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InheritedRule.ProtoReflect.Descriptor instead.
 func (*InheritedRule) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{23}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *InheritedRule) GetRule() *metapb.AgeRule {
@@ -2466,7 +2561,7 @@ type InheritedStream struct {
 
 func (x *InheritedStream) Reset() {
 	*x = InheritedStream{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2478,7 +2573,7 @@ func (x *InheritedStream) String() string {
 func (*InheritedStream) ProtoMessage() {}
 
 func (x *InheritedStream) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[24]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2491,7 +2586,7 @@ func (x *InheritedStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InheritedStream.ProtoReflect.Descriptor instead.
 func (*InheritedStream) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{24}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *InheritedStream) GetAccount() uint64 {
@@ -2532,7 +2627,7 @@ type Inheritance struct {
 
 func (x *Inheritance) Reset() {
 	*x = Inheritance{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2544,7 +2639,7 @@ func (x *Inheritance) String() string {
 func (*Inheritance) ProtoMessage() {}
 
 func (x *Inheritance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[25]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2557,7 +2652,7 @@ func (x *Inheritance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inheritance.ProtoReflect.Descriptor instead.
 func (*Inheritance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{25}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Inheritance) GetStamp() *Stamp {
@@ -2587,7 +2682,7 @@ type Stamp struct {
 
 func (x *Stamp) Reset() {
 	*x = Stamp{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2599,7 +2694,7 @@ func (x *Stamp) String() string {
 func (*Stamp) ProtoMessage() {}
 
 func (x *Stamp) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[26]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2612,7 +2707,7 @@ func (x *Stamp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stamp.ProtoReflect.Descriptor instead.
 func (*Stamp) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{26}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Stamp) GetFrom() uint32 {
@@ -2655,7 +2750,7 @@ type Sender struct {
 
 func (x *Sender) Reset() {
 	*x = Sender{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2667,7 +2762,7 @@ func (x *Sender) String() string {
 func (*Sender) ProtoMessage() {}
 
 func (x *Sender) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[27]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2680,7 +2775,7 @@ func (x *Sender) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sender.ProtoReflect.Descriptor instead.
 func (*Sender) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{27}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Sender) GetSettledBelow() uint64 {
@@ -2716,7 +2811,7 @@ type Adoption struct {
 
 func (x *Adoption) Reset() {
 	*x = Adoption{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[28]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2728,7 +2823,7 @@ func (x *Adoption) String() string {
 func (*Adoption) ProtoMessage() {}
 
 func (x *Adoption) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[28]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2741,7 +2836,7 @@ func (x *Adoption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Adoption.ProtoReflect.Descriptor instead.
 func (*Adoption) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{28}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Adoption) GetDir() uint64 {
@@ -2783,7 +2878,7 @@ type Loan struct {
 
 func (x *Loan) Reset() {
 	*x = Loan{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[29]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2795,7 +2890,7 @@ func (x *Loan) String() string {
 func (*Loan) ProtoMessage() {}
 
 func (x *Loan) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[29]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2808,7 +2903,7 @@ func (x *Loan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loan.ProtoReflect.Descriptor instead.
 func (*Loan) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{29}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Loan) GetAccount() uint64 {
@@ -2878,7 +2973,7 @@ type Loans struct {
 
 func (x *Loans) Reset() {
 	*x = Loans{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[30]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2890,7 +2985,7 @@ func (x *Loans) String() string {
 func (*Loans) ProtoMessage() {}
 
 func (x *Loans) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[30]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2903,7 +2998,7 @@ func (x *Loans) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loans.ProtoReflect.Descriptor instead.
 func (*Loans) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{30}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Loans) GetStamp() *Stamp {
@@ -2938,7 +3033,7 @@ type Reclaim struct {
 
 func (x *Reclaim) Reset() {
 	*x = Reclaim{}
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[31]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2950,7 +3045,7 @@ func (x *Reclaim) String() string {
 func (*Reclaim) ProtoMessage() {}
 
 func (x *Reclaim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[31]
+	mi := &file_raftmeta_internal_grouppb_group_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2963,7 +3058,7 @@ func (x *Reclaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reclaim.ProtoReflect.Descriptor instead.
 func (*Reclaim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{31}
+	return file_raftmeta_internal_grouppb_group_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Reclaim) GetAccount() uint64 {
@@ -2985,7 +3080,7 @@ var File_raftmeta_internal_grouppb_group_proto protoreflect.FileDescriptor
 const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\n" +
 	"%raftmeta/internal/grouppb/group.proto\x12\n" +
-	"rfs.groups\x1a\x19raftmeta/metapb/job.proto\x1a\x1araftmeta/metapb/meta.proto\x1a\x1craftmeta/metapb/policy.proto\x1a\x1draftmeta/metapb/subtree.proto\"\xfb\x05\n" +
+	"rfs.groups\x1a\x19raftmeta/metapb/job.proto\x1a\x1araftmeta/metapb/meta.proto\x1a\x1craftmeta/metapb/policy.proto\x1a\x1draftmeta/metapb/subtree.proto\"\xb7\x06\n" +
 	"\aCommand\x12%\n" +
 	"\x03add\x18\x01 \x01(\v2\x11.rfs.groups.GroupH\x00R\x03add\x12)\n" +
 	"\x05drain\x18\x02 \x01(\v2\x11.rfs.groups.DrainH\x00R\x05drain\x12\x18\n" +
@@ -3007,12 +3102,18 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\tadopt_top\x18\x0f \x01(\v2\x14.rfs.groups.AdoptionH\x00R\badoptTop\x126\n" +
 	"\n" +
 	"keep_packs\x18\x11 \x01(\v2\x15.rfs.groups.KeepPacksH\x00R\tkeepPacks\x12%\n" +
-	"\rrelease_packs\x18\x12 \x01(\x03H\x00R\freleasePacksB\x04\n" +
-	"\x02op\"O\n" +
+	"\rrelease_packs\x18\x12 \x01(\x03H\x00R\freleasePacks\x12:\n" +
+	"\vremove_pool\x18\x1e \x01(\v2\x17.rfs.groups.PoolRemovalH\x00R\n" +
+	"removePoolB\x04\n" +
+	"\x02op\"M\n" +
+	"\vPoolRemoval\x12\x12\n" +
+	"\x04pool\x18\x01 \x01(\rR\x04pool\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x12\x14\n" +
+	"\x05token\x18\x03 \x01(\x04R\x05token\"O\n" +
 	"\tKeepPacks\x12\x16\n" +
 	"\x06length\x18\x01 \x01(\x03R\x06length\x12\x16\n" +
 	"\x06backup\x18\x02 \x01(\x04R\x06backup\x12\x12\n" +
-	"\x04done\x18\x03 \x01(\bR\x04done\"\xb5\x02\n" +
+	"\x04done\x18\x03 \x01(\bR\x04done\"\xed\x02\n" +
 	"\x05Query\x12,\n" +
 	"\x06follow\x18\x01 \x01(\v2\x12.rfs.groups.ReportH\x00R\x06follow\x12\x16\n" +
 	"\x05owner\x18\x02 \x01(\rH\x00R\x05owner\x12+\n" +
@@ -3021,7 +3122,8 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\tgive_back\x18\x05 \x01(\x04H\x00R\bgiveBack\x12(\n" +
 	"\x05keeps\x18\x06 \x01(\v2\x10.rfs.metapb.AttrH\x00R\x05keeps\x12\x14\n" +
 	"\x04time\x18\a \x01(\bH\x00R\x04time\x12#\n" +
-	"\fsnapshots_of\x18\b \x01(\rH\x00R\vsnapshotsOfB\x04\n" +
+	"\fsnapshots_of\x18\b \x01(\rH\x00R\vsnapshotsOf\x126\n" +
+	"\tpool_user\x18\t \x01(\v2\x17.rfs.groups.PoolRemovalH\x00R\bpoolUserB\x04\n" +
 	"\x02op\"\x15\n" +
 	"\x05Count\x12\f\n" +
 	"\x01n\x18\x01 \x01(\rR\x01n\"6\n" +
@@ -3250,120 +3352,123 @@ func file_raftmeta_internal_grouppb_group_proto_rawDescGZIP() []byte {
 }
 
 var file_raftmeta_internal_grouppb_group_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftmeta_internal_grouppb_group_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_raftmeta_internal_grouppb_group_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_raftmeta_internal_grouppb_group_proto_goTypes = []any{
 	(Group_State)(0),            // 0: rfs.groups.Group.State
 	(*Command)(nil),             // 1: rfs.groups.Command
-	(*KeepPacks)(nil),           // 2: rfs.groups.KeepPacks
-	(*Query)(nil),               // 3: rfs.groups.Query
-	(*Count)(nil),               // 4: rfs.groups.Count
-	(*Time)(nil),                // 5: rfs.groups.Time
-	(*Table)(nil),               // 6: rfs.groups.Table
-	(*Group)(nil),               // 7: rfs.groups.Group
-	(*Drain)(nil),               // 8: rfs.groups.Drain
-	(*Self)(nil),                // 9: rfs.groups.Self
-	(*Report)(nil),              // 10: rfs.groups.Report
-	(*News)(nil),                // 11: rfs.groups.News
-	(*Calls)(nil),               // 12: rfs.groups.Calls
-	(*Followed)(nil),            // 13: rfs.groups.Followed
-	(*OwnerLimits)(nil),         // 14: rfs.groups.OwnerLimits
-	(*RateLimits)(nil),          // 15: rfs.groups.RateLimits
-	(*Intent)(nil),              // 16: rfs.groups.Intent
-	(*Undelete)(nil),            // 17: rfs.groups.Undelete
-	(*Notice)(nil),              // 18: rfs.groups.Notice
-	(*Stub)(nil),                // 19: rfs.groups.Stub
-	(*Make)(nil),                // 20: rfs.groups.Make
-	(*Delivery)(nil),            // 21: rfs.groups.Delivery
-	(*Finish)(nil),              // 22: rfs.groups.Finish
-	(*Inherited)(nil),           // 23: rfs.groups.Inherited
-	(*InheritedRule)(nil),       // 24: rfs.groups.InheritedRule
-	(*InheritedStream)(nil),     // 25: rfs.groups.InheritedStream
-	(*Inheritance)(nil),         // 26: rfs.groups.Inheritance
-	(*Stamp)(nil),               // 27: rfs.groups.Stamp
-	(*Sender)(nil),              // 28: rfs.groups.Sender
-	(*Adoption)(nil),            // 29: rfs.groups.Adoption
-	(*Loan)(nil),                // 30: rfs.groups.Loan
-	(*Loans)(nil),               // 31: rfs.groups.Loans
-	(*Reclaim)(nil),             // 32: rfs.groups.Reclaim
-	(*metapb.Attr)(nil),         // 33: rfs.metapb.Attr
-	(*metapb.Addr)(nil),         // 34: rfs.metapb.Addr
-	(*metapb.Policy)(nil),       // 35: rfs.metapb.Policy
-	(*metapb.TargetReport)(nil), // 36: rfs.metapb.TargetReport
-	(*metapb.Cursor)(nil),       // 37: rfs.metapb.Cursor
-	(*metapb.Quota)(nil),        // 38: rfs.metapb.Quota
-	(*metapb.RateLimit)(nil),    // 39: rfs.metapb.RateLimit
-	(*metapb.Command)(nil),      // 40: rfs.metapb.Command
-	(*metapb.Mknod)(nil),        // 41: rfs.metapb.Mknod
-	(*metapb.Amount)(nil),       // 42: rfs.metapb.Amount
-	(*metapb.Response)(nil),     // 43: rfs.metapb.Response
-	(*metapb.Trash)(nil),        // 44: rfs.metapb.Trash
-	(*metapb.AgeRule)(nil),      // 45: rfs.metapb.AgeRule
+	(*PoolRemoval)(nil),         // 2: rfs.groups.PoolRemoval
+	(*KeepPacks)(nil),           // 3: rfs.groups.KeepPacks
+	(*Query)(nil),               // 4: rfs.groups.Query
+	(*Count)(nil),               // 5: rfs.groups.Count
+	(*Time)(nil),                // 6: rfs.groups.Time
+	(*Table)(nil),               // 7: rfs.groups.Table
+	(*Group)(nil),               // 8: rfs.groups.Group
+	(*Drain)(nil),               // 9: rfs.groups.Drain
+	(*Self)(nil),                // 10: rfs.groups.Self
+	(*Report)(nil),              // 11: rfs.groups.Report
+	(*News)(nil),                // 12: rfs.groups.News
+	(*Calls)(nil),               // 13: rfs.groups.Calls
+	(*Followed)(nil),            // 14: rfs.groups.Followed
+	(*OwnerLimits)(nil),         // 15: rfs.groups.OwnerLimits
+	(*RateLimits)(nil),          // 16: rfs.groups.RateLimits
+	(*Intent)(nil),              // 17: rfs.groups.Intent
+	(*Undelete)(nil),            // 18: rfs.groups.Undelete
+	(*Notice)(nil),              // 19: rfs.groups.Notice
+	(*Stub)(nil),                // 20: rfs.groups.Stub
+	(*Make)(nil),                // 21: rfs.groups.Make
+	(*Delivery)(nil),            // 22: rfs.groups.Delivery
+	(*Finish)(nil),              // 23: rfs.groups.Finish
+	(*Inherited)(nil),           // 24: rfs.groups.Inherited
+	(*InheritedRule)(nil),       // 25: rfs.groups.InheritedRule
+	(*InheritedStream)(nil),     // 26: rfs.groups.InheritedStream
+	(*Inheritance)(nil),         // 27: rfs.groups.Inheritance
+	(*Stamp)(nil),               // 28: rfs.groups.Stamp
+	(*Sender)(nil),              // 29: rfs.groups.Sender
+	(*Adoption)(nil),            // 30: rfs.groups.Adoption
+	(*Loan)(nil),                // 31: rfs.groups.Loan
+	(*Loans)(nil),               // 32: rfs.groups.Loans
+	(*Reclaim)(nil),             // 33: rfs.groups.Reclaim
+	(*metapb.Attr)(nil),         // 34: rfs.metapb.Attr
+	(*metapb.Addr)(nil),         // 35: rfs.metapb.Addr
+	(*metapb.Policy)(nil),       // 36: rfs.metapb.Policy
+	(*metapb.TargetReport)(nil), // 37: rfs.metapb.TargetReport
+	(*metapb.Cursor)(nil),       // 38: rfs.metapb.Cursor
+	(*metapb.Quota)(nil),        // 39: rfs.metapb.Quota
+	(*metapb.RateLimit)(nil),    // 40: rfs.metapb.RateLimit
+	(*metapb.Command)(nil),      // 41: rfs.metapb.Command
+	(*metapb.Mknod)(nil),        // 42: rfs.metapb.Mknod
+	(*metapb.Amount)(nil),       // 43: rfs.metapb.Amount
+	(*metapb.Response)(nil),     // 44: rfs.metapb.Response
+	(*metapb.Trash)(nil),        // 45: rfs.metapb.Trash
+	(*metapb.AgeRule)(nil),      // 46: rfs.metapb.AgeRule
 }
 var file_raftmeta_internal_grouppb_group_proto_depIdxs = []int32{
-	7,  // 0: rfs.groups.Command.add:type_name -> rfs.groups.Group
-	8,  // 1: rfs.groups.Command.drain:type_name -> rfs.groups.Drain
-	10, // 2: rfs.groups.Command.reported:type_name -> rfs.groups.Report
-	13, // 3: rfs.groups.Command.followed:type_name -> rfs.groups.Followed
-	31, // 4: rfs.groups.Command.adopt:type_name -> rfs.groups.Loans
-	21, // 5: rfs.groups.Command.deliver:type_name -> rfs.groups.Delivery
-	26, // 6: rfs.groups.Command.inherit:type_name -> rfs.groups.Inheritance
-	22, // 7: rfs.groups.Command.finish:type_name -> rfs.groups.Finish
-	31, // 8: rfs.groups.Command.lend:type_name -> rfs.groups.Loans
-	30, // 9: rfs.groups.Command.exhausted:type_name -> rfs.groups.Loan
-	29, // 10: rfs.groups.Command.adopt_top:type_name -> rfs.groups.Adoption
-	2,  // 11: rfs.groups.Command.keep_packs:type_name -> rfs.groups.KeepPacks
-	10, // 12: rfs.groups.Query.follow:type_name -> rfs.groups.Report
-	31, // 13: rfs.groups.Query.borrow:type_name -> rfs.groups.Loans
-	32, // 14: rfs.groups.Query.reclaim:type_name -> rfs.groups.Reclaim
-	33, // 15: rfs.groups.Query.keeps:type_name -> rfs.metapb.Attr
-	7,  // 16: rfs.groups.Table.groups:type_name -> rfs.groups.Group
-	0,  // 17: rfs.groups.Group.state:type_name -> rfs.groups.Group.State
-	34, // 18: rfs.groups.Group.replicas:type_name -> rfs.metapb.Addr
-	34, // 19: rfs.groups.Group.preferred:type_name -> rfs.metapb.Addr
-	9,  // 20: rfs.groups.Report.self:type_name -> rfs.groups.Self
-	34, // 21: rfs.groups.Report.replicas:type_name -> rfs.metapb.Addr
-	35, // 22: rfs.groups.Report.bounds:type_name -> rfs.metapb.Policy
-	6,  // 23: rfs.groups.News.table:type_name -> rfs.groups.Table
-	13, // 24: rfs.groups.News.followed:type_name -> rfs.groups.Followed
-	36, // 25: rfs.groups.News.spaces:type_name -> rfs.metapb.TargetReport
-	37, // 26: rfs.groups.Followed.returns:type_name -> rfs.metapb.Cursor
-	14, // 27: rfs.groups.Followed.owners:type_name -> rfs.groups.OwnerLimits
-	15, // 28: rfs.groups.Followed.limits:type_name -> rfs.groups.RateLimits
-	35, // 29: rfs.groups.Followed.bounds:type_name -> rfs.metapb.Policy
-	38, // 30: rfs.groups.OwnerLimits.all:type_name -> rfs.metapb.Quota
-	39, // 31: rfs.groups.RateLimits.all:type_name -> rfs.metapb.RateLimit
-	40, // 32: rfs.groups.Intent.request:type_name -> rfs.metapb.Command
-	20, // 33: rfs.groups.Intent.make:type_name -> rfs.groups.Make
-	17, // 34: rfs.groups.Intent.undelete:type_name -> rfs.groups.Undelete
-	18, // 35: rfs.groups.Intent.notice:type_name -> rfs.groups.Notice
-	23, // 36: rfs.groups.Undelete.inherited:type_name -> rfs.groups.Inherited
-	33, // 37: rfs.groups.Make.parent:type_name -> rfs.metapb.Attr
-	41, // 38: rfs.groups.Make.op:type_name -> rfs.metapb.Mknod
-	42, // 39: rfs.groups.Make.limit:type_name -> rfs.metapb.Amount
-	23, // 40: rfs.groups.Make.inherited:type_name -> rfs.groups.Inherited
-	16, // 41: rfs.groups.Delivery.intent:type_name -> rfs.groups.Intent
-	43, // 42: rfs.groups.Finish.answer:type_name -> rfs.metapb.Response
-	42, // 43: rfs.groups.Inherited.limit:type_name -> rfs.metapb.Amount
-	44, // 44: rfs.groups.Inherited.trashes:type_name -> rfs.metapb.Trash
-	24, // 45: rfs.groups.Inherited.rules:type_name -> rfs.groups.InheritedRule
-	25, // 46: rfs.groups.Inherited.streams:type_name -> rfs.groups.InheritedStream
-	45, // 47: rfs.groups.InheritedRule.rule:type_name -> rfs.metapb.AgeRule
-	27, // 48: rfs.groups.Inheritance.stamp:type_name -> rfs.groups.Stamp
-	23, // 49: rfs.groups.Inheritance.all:type_name -> rfs.groups.Inherited
-	27, // 50: rfs.groups.Sender.inherited:type_name -> rfs.groups.Stamp
-	27, // 51: rfs.groups.Sender.lent:type_name -> rfs.groups.Stamp
-	33, // 52: rfs.groups.Adoption.top:type_name -> rfs.metapb.Attr
-	42, // 53: rfs.groups.Loan.holds:type_name -> rfs.metapb.Amount
-	42, // 54: rfs.groups.Loan.used:type_name -> rfs.metapb.Amount
-	42, // 55: rfs.groups.Loan.want:type_name -> rfs.metapb.Amount
-	42, // 56: rfs.groups.Loan.limit:type_name -> rfs.metapb.Amount
-	27, // 57: rfs.groups.Loans.stamp:type_name -> rfs.groups.Stamp
-	30, // 58: rfs.groups.Loans.all:type_name -> rfs.groups.Loan
-	59, // [59:59] is the sub-list for method output_type
-	59, // [59:59] is the sub-list for method input_type
-	59, // [59:59] is the sub-list for extension type_name
-	59, // [59:59] is the sub-list for extension extendee
-	0,  // [0:59] is the sub-list for field type_name
+	8,  // 0: rfs.groups.Command.add:type_name -> rfs.groups.Group
+	9,  // 1: rfs.groups.Command.drain:type_name -> rfs.groups.Drain
+	11, // 2: rfs.groups.Command.reported:type_name -> rfs.groups.Report
+	14, // 3: rfs.groups.Command.followed:type_name -> rfs.groups.Followed
+	32, // 4: rfs.groups.Command.adopt:type_name -> rfs.groups.Loans
+	22, // 5: rfs.groups.Command.deliver:type_name -> rfs.groups.Delivery
+	27, // 6: rfs.groups.Command.inherit:type_name -> rfs.groups.Inheritance
+	23, // 7: rfs.groups.Command.finish:type_name -> rfs.groups.Finish
+	32, // 8: rfs.groups.Command.lend:type_name -> rfs.groups.Loans
+	31, // 9: rfs.groups.Command.exhausted:type_name -> rfs.groups.Loan
+	30, // 10: rfs.groups.Command.adopt_top:type_name -> rfs.groups.Adoption
+	3,  // 11: rfs.groups.Command.keep_packs:type_name -> rfs.groups.KeepPacks
+	2,  // 12: rfs.groups.Command.remove_pool:type_name -> rfs.groups.PoolRemoval
+	11, // 13: rfs.groups.Query.follow:type_name -> rfs.groups.Report
+	32, // 14: rfs.groups.Query.borrow:type_name -> rfs.groups.Loans
+	33, // 15: rfs.groups.Query.reclaim:type_name -> rfs.groups.Reclaim
+	34, // 16: rfs.groups.Query.keeps:type_name -> rfs.metapb.Attr
+	2,  // 17: rfs.groups.Query.pool_user:type_name -> rfs.groups.PoolRemoval
+	8,  // 18: rfs.groups.Table.groups:type_name -> rfs.groups.Group
+	0,  // 19: rfs.groups.Group.state:type_name -> rfs.groups.Group.State
+	35, // 20: rfs.groups.Group.replicas:type_name -> rfs.metapb.Addr
+	35, // 21: rfs.groups.Group.preferred:type_name -> rfs.metapb.Addr
+	10, // 22: rfs.groups.Report.self:type_name -> rfs.groups.Self
+	35, // 23: rfs.groups.Report.replicas:type_name -> rfs.metapb.Addr
+	36, // 24: rfs.groups.Report.bounds:type_name -> rfs.metapb.Policy
+	7,  // 25: rfs.groups.News.table:type_name -> rfs.groups.Table
+	14, // 26: rfs.groups.News.followed:type_name -> rfs.groups.Followed
+	37, // 27: rfs.groups.News.spaces:type_name -> rfs.metapb.TargetReport
+	38, // 28: rfs.groups.Followed.returns:type_name -> rfs.metapb.Cursor
+	15, // 29: rfs.groups.Followed.owners:type_name -> rfs.groups.OwnerLimits
+	16, // 30: rfs.groups.Followed.limits:type_name -> rfs.groups.RateLimits
+	36, // 31: rfs.groups.Followed.bounds:type_name -> rfs.metapb.Policy
+	39, // 32: rfs.groups.OwnerLimits.all:type_name -> rfs.metapb.Quota
+	40, // 33: rfs.groups.RateLimits.all:type_name -> rfs.metapb.RateLimit
+	41, // 34: rfs.groups.Intent.request:type_name -> rfs.metapb.Command
+	21, // 35: rfs.groups.Intent.make:type_name -> rfs.groups.Make
+	18, // 36: rfs.groups.Intent.undelete:type_name -> rfs.groups.Undelete
+	19, // 37: rfs.groups.Intent.notice:type_name -> rfs.groups.Notice
+	24, // 38: rfs.groups.Undelete.inherited:type_name -> rfs.groups.Inherited
+	34, // 39: rfs.groups.Make.parent:type_name -> rfs.metapb.Attr
+	42, // 40: rfs.groups.Make.op:type_name -> rfs.metapb.Mknod
+	43, // 41: rfs.groups.Make.limit:type_name -> rfs.metapb.Amount
+	24, // 42: rfs.groups.Make.inherited:type_name -> rfs.groups.Inherited
+	17, // 43: rfs.groups.Delivery.intent:type_name -> rfs.groups.Intent
+	44, // 44: rfs.groups.Finish.answer:type_name -> rfs.metapb.Response
+	43, // 45: rfs.groups.Inherited.limit:type_name -> rfs.metapb.Amount
+	45, // 46: rfs.groups.Inherited.trashes:type_name -> rfs.metapb.Trash
+	25, // 47: rfs.groups.Inherited.rules:type_name -> rfs.groups.InheritedRule
+	26, // 48: rfs.groups.Inherited.streams:type_name -> rfs.groups.InheritedStream
+	46, // 49: rfs.groups.InheritedRule.rule:type_name -> rfs.metapb.AgeRule
+	28, // 50: rfs.groups.Inheritance.stamp:type_name -> rfs.groups.Stamp
+	24, // 51: rfs.groups.Inheritance.all:type_name -> rfs.groups.Inherited
+	28, // 52: rfs.groups.Sender.inherited:type_name -> rfs.groups.Stamp
+	28, // 53: rfs.groups.Sender.lent:type_name -> rfs.groups.Stamp
+	34, // 54: rfs.groups.Adoption.top:type_name -> rfs.metapb.Attr
+	43, // 55: rfs.groups.Loan.holds:type_name -> rfs.metapb.Amount
+	43, // 56: rfs.groups.Loan.used:type_name -> rfs.metapb.Amount
+	43, // 57: rfs.groups.Loan.want:type_name -> rfs.metapb.Amount
+	43, // 58: rfs.groups.Loan.limit:type_name -> rfs.metapb.Amount
+	28, // 59: rfs.groups.Loans.stamp:type_name -> rfs.groups.Stamp
+	31, // 60: rfs.groups.Loans.all:type_name -> rfs.groups.Loan
+	61, // [61:61] is the sub-list for method output_type
+	61, // [61:61] is the sub-list for method input_type
+	61, // [61:61] is the sub-list for extension type_name
+	61, // [61:61] is the sub-list for extension extendee
+	0,  // [0:61] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_internal_grouppb_group_proto_init() }
@@ -3390,8 +3495,9 @@ func file_raftmeta_internal_grouppb_group_proto_init() {
 		(*Command_AdoptTop)(nil),
 		(*Command_KeepPacks)(nil),
 		(*Command_ReleasePacks)(nil),
+		(*Command_RemovePool)(nil),
 	}
-	file_raftmeta_internal_grouppb_group_proto_msgTypes[2].OneofWrappers = []any{
+	file_raftmeta_internal_grouppb_group_proto_msgTypes[3].OneofWrappers = []any{
 		(*Query_Follow)(nil),
 		(*Query_Owner)(nil),
 		(*Query_Borrow)(nil),
@@ -3400,9 +3506,10 @@ func file_raftmeta_internal_grouppb_group_proto_init() {
 		(*Query_Keeps)(nil),
 		(*Query_Time)(nil),
 		(*Query_SnapshotsOf)(nil),
+		(*Query_PoolUser)(nil),
 	}
-	file_raftmeta_internal_grouppb_group_proto_msgTypes[12].OneofWrappers = []any{}
-	file_raftmeta_internal_grouppb_group_proto_msgTypes[15].OneofWrappers = []any{
+	file_raftmeta_internal_grouppb_group_proto_msgTypes[13].OneofWrappers = []any{}
+	file_raftmeta_internal_grouppb_group_proto_msgTypes[16].OneofWrappers = []any{
 		(*Intent_Make)(nil),
 		(*Intent_Rmdir)(nil),
 		(*Intent_RemoveAll)(nil),
@@ -3415,7 +3522,7 @@ func file_raftmeta_internal_grouppb_group_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_internal_grouppb_group_proto_rawDesc), len(file_raftmeta_internal_grouppb_group_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   32,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -5,6 +5,8 @@
 package groupstate
 
 import (
+	"context"
+
 	"rfs"
 	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/metapb"
@@ -41,6 +43,9 @@ type View interface {
 
 	// Backups.
 	HasDuePacks(passed int64) (bool, error)
+
+	// The removal of pools.
+	PoolUser(ctx context.Context, id rfs.PoolID) (string, error)
 }
 
 // Of returns the View of a state.Machine.

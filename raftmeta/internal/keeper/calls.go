@@ -114,6 +114,9 @@ func (t *term) eachUntil(pool rfs.PoolID, slots selection, enough quorum, f targ
 	done := map[run]bool{}
 	for {
 		m := t.newestMap()
+		if m.IsRemoved(pool) {
+			return nil
+		}
 		p := m.Pool(pool)
 		some := slots(p)
 		var todo []rfs.TargetID

@@ -47,7 +47,7 @@ func (s *Sizes) longer(layout rfs.Layout, files map[rfs.InodeID]*attr.Attr) (lon
 		m := s.newestMap()
 		ask = slices.DeleteFunc(ask, func(ino rfs.InodeID) bool {
 			a, end := files[ino], ends[ino]
-			if end == 0 || unsettled[ino] != nil {
+			if end == 0 || unsettled[ino] != nil || m.IsRemoved(a.Layout.Pool) {
 				return true
 			}
 			last, _ := a.Layout.Stripe(end - 1)

@@ -60,6 +60,9 @@ func (f *freer) free(l *state.Loose) error {
 	}
 	f.Log.Debug("freeing unused bytes", "object", l.Object, "ranges", len(l.Unused))
 	m := f.State.Map()
+	if m.IsRemoved(l.Layout.Pool) {
+		return nil
+	}
 	pool, touched := m.Pool(l.Layout.Pool), map[rfs.SlotID]bool{}
 	for _, x := range l.Unused {
 		first, _ := l.Layout.Stripe(x.From)
@@ -85,7 +88,7 @@ func (f *freer) free(l *state.Loose) error {
 	}, f.sync)
 	now := f.newestMap().Pool(pool.ID)
 	for id := range touched {
-		if now.Slots[id].Epoch != pool.Slots[id].Epoch {
+		if now != nil && now.Slots[id].Epoch != pool.Slots[id].Epoch {
 			return fmt.Errorf("a target of slot %d may have restarted before it flushed: %w", id, rfs.ErrUnavailable)
 		}
 	}

@@ -99,6 +99,7 @@ type Peers struct {
 	heirs     heirs
 	borrower  borrower
 	spreader  spreader
+	searches  poolSearches
 }
 
 // New returns the Peers of a leadership that lasts until ctx ends. No command may be applied before it has returned.
@@ -196,6 +197,8 @@ func (p *Peers) Serve(ctx context.Context, wrapped *metapb.GroupQuery) *metapb.R
 		return grouppb.Answer(&grouppb.Time{Passed: now.Passed, Latest: now.Latest})
 	case *grouppb.Query_SnapshotsOf:
 		return grouppb.Answer(&grouppb.Count{N: p.view.SnapshotsOf(op.SnapshotsOf)})
+	case *grouppb.Query_PoolUser:
+		return p.servePoolUser(ctx, op.PoolUser)
 	case *grouppb.Query_Keeps:
 		return p.view.Keeps(op.Keeps)
 	case *grouppb.Query_Borrow:

@@ -195,8 +195,8 @@ func (a *agreer) lead(ctx context.Context, sl peer.Slot) error {
 // afterResync runs a round at full speed, before the target reports the slot as in sync. In a rolling restart the next
 // server stops right after that report, and would otherwise compare the same stripes again.
 func (a *agreer) afterResync(ctx context.Context, ref peer.SlotRef) {
-	sl, _ := peer.Find(a.host.Map(), ref.Pool, ref.Slot)
-	if !canAgree(sl) {
+	sl, ok := peer.Find(a.host.Map(), ref.Pool, ref.Slot)
+	if !ok || !canAgree(sl) {
 		return
 	}
 	r := round{agreer: a, sl: sl}
@@ -245,7 +245,11 @@ var errNoRound = errors.New("the slot has changed, and cannot have a round now")
 // compareWhole starts the missing change sets, and compares all stripes. The round may have waited for hours. In that
 // time the slot's epoch may have risen, and sets that were started before the wait could have overflowed.
 func (r *round) compareWhole(ctx context.Context) (err error) {
-	r.sl, _ = peer.Find(r.host.Map(), r.sl.Pool.ID, r.sl.ID)
+	now, ok := peer.Find(r.host.Map(), r.sl.Pool.ID, r.sl.ID)
+	if !ok {
+		return errNoRound
+	}
+	r.sl = now
 	if r.sl.LeaderID() != r.t.ID || !r.sl.Syncing.IsEmpty() || !canAgree(r.sl) {
 		return errNoRound
 	}

@@ -270,7 +270,10 @@ func ToSync(m *placement.Map, t rfs.TargetID) (list []Endangered) {
 //	SYNC all live members                         the versions that the target got are durable on k of them
 func (r *Resync) syncSlot(ctx context.Context, ref peer.SlotRef) (c comparison, err error) {
 	m := r.host.Map()
-	sl, _ := peer.Find(m, ref.Pool, ref.Slot)
+	sl, ok := peer.Find(m, ref.Pool, ref.Slot)
+	if !ok {
+		return c, fmt.Errorf("pool %d has been removed: %w", ref.Pool, rfs.ErrStale)
+	}
 	if needsSync(sl.Slot, r.t.ID) {
 		err = r.compareSlot(ctx, sl)
 		r.host.RefreshIfStale(err, m)
@@ -286,6 +289,9 @@ func (r *Resync) reportSynced(list []comparison) {
 		var left []comparison
 		var say []placement.SlotEpoch
 		for _, x := range list {
+			if m.IsRemoved(x.Pool) {
+				continue
+			}
 			sl := &m.Pool(x.Pool).Slots[x.Slot]
 			switch {
 			case !needsSync(sl, r.t.ID):

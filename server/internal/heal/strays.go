@@ -14,6 +14,14 @@ import (
 // call. It scans the slots that have changed since then, or whose strays had to stay. It returns m if it finishes, and
 // otherwise swept.
 func (r *Resync) dropStrays(m, swept *placement.Map) *placement.Map {
+	for sl := range peer.All(swept) {
+		if m.IsRemoved(sl.Pool.ID) {
+			delete(r.unswept, sl.Ref())
+			if r.t.Store.ForgetChanges(sl.Pool.ID, sl.ID) != nil {
+				return swept
+			}
+		}
+	}
 	for sl := range peer.All(m) {
 		if was, ok := peer.Find(swept, sl.Pool.ID, sl.ID); ok && was.Epoch == sl.Epoch && !r.unswept[sl.Ref()] {
 			continue

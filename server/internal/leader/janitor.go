@@ -234,7 +234,7 @@ func (j *Janitor) load() {
 func (j *Janitor) resolveAndFold(x stripe.Stripe, it item) (done bool) {
 	sl, ok := peer.Find(j.host.Map(), it.pool, it.slot)
 	if !ok {
-		return false
+		return sl.Map.IsRemoved(it.pool)
 	}
 	if sl.Position(j.t.ID) != int(it.shard) {
 		return true // the slot has moved to another target

@@ -38,7 +38,8 @@ type Slot struct {
 	*placement.Slot
 }
 
-// Find returns a slot of m. If the pool is newer than the map, it returns false and a Slot that has only the map.
+// Find returns a slot of m. If the pool is newer than the map or has been removed, it returns false and a Slot that
+// has only the map.
 func Find(m *placement.Map, pool rfs.PoolID, id rfs.SlotID) (Slot, bool) {
 	p := m.Pool(pool)
 	if p == nil || int(id) >= len(p.Slots) {

@@ -59,7 +59,10 @@ func (s *Scrubber) comparePostponed() { s.postponed = slices.DeleteFunc(s.postpo
 
 // compareSlot queues the differing stripes of a slot for settleDue. It returns false if the slot must wait.
 func (s *Scrubber) compareSlot(ref peer.SlotRef) (done bool) {
-	sl, _ := peer.Find(s.host.Map(), ref.Pool, ref.Slot)
+	sl, ok := peer.Find(s.host.Map(), ref.Pool, ref.Slot)
+	if !ok {
+		return true
+	}
 	if _, ok := s.lead(sl, stripe.Stripe{}); !ok {
 		return !s.leads(sl)
 	}
@@ -142,7 +145,10 @@ func (s *Scrubber) decide(v *stripe.View, x stripe.Stripe, stored [][]stripe.Ver
 func (s *Scrubber) settleUnequal(ctx context.Context, x *unequalStripe) (lacked []chunkstore.BadVersion, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 4*chore.CallTimeout)
 	defer cancel()
-	sl, _ := peer.Find(s.host.Map(), x.Pool, x.Slot)
+	sl, ok := peer.Find(s.host.Map(), x.Pool, x.Slot)
+	if !ok {
+		return nil, nil
+	}
 	j, ok := s.lead(sl, x.Stripe)
 	if !ok {
 		return nil, nil
