@@ -62,6 +62,7 @@ func all() []part {
 			{name: "soft-roce", command: "make test-rdma"},
 			{name: "dpdk", command: "make test-dpdk"},
 			{name: "slurm", command: "make test-slurm"},
+			{name: "runbooks", command: "make build && scripts/runbooks.sh"},
 			{name: "site-healthy", command: "make test-site ONLY=healthy"},
 			{name: "site-faults", command: "make test-site ONLY=faults"},
 			{name: "kernel-6.1", command: "make test-kernels ONLY=mount GUESTS=6.1"},
