@@ -401,7 +401,7 @@ type Command_ReleasePacks struct {
 
 type Command_RemovePool struct {
 	// To the first group, since version 9. The answer has metapb.Response.map_epoch.
-	RemovePool *PoolRemoval `protobuf:"bytes,30,opt,name=remove_pool,json=removePool,proto3,oneof"`
+	RemovePool *PoolRemoval `protobuf:"bytes,19,opt,name=remove_pool,json=removePool,proto3,oneof"`
 }
 
 func (*Command_Add) isCommand_Op() {}
@@ -3103,7 +3103,7 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\n" +
 	"keep_packs\x18\x11 \x01(\v2\x15.rfs.groups.KeepPacksH\x00R\tkeepPacks\x12%\n" +
 	"\rrelease_packs\x18\x12 \x01(\x03H\x00R\freleasePacks\x12:\n" +
-	"\vremove_pool\x18\x1e \x01(\v2\x17.rfs.groups.PoolRemovalH\x00R\n" +
+	"\vremove_pool\x18\x13 \x01(\v2\x17.rfs.groups.PoolRemovalH\x00R\n" +
 	"removePoolB\x04\n" +
 	"\x02op\"M\n" +
 	"\vPoolRemoval\x12\x12\n" +
