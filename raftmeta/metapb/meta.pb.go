@@ -10292,6 +10292,7 @@ type RaftBatch struct {
 	Version       uint32                 `protobuf:"varint,6,opt,name=version,proto3" json:"version,omitempty"` // as in Request
 	Read          bool                   `protobuf:"varint,7,opt,name=read,proto3" json:"read,omitempty"`       // a follower asks up to which index it must apply the log before it answers a query: Response.offset; since version 3
 	First         uint64                 `protobuf:"varint,12,opt,name=first,proto3" json:"first,omitempty"`    // with messages: the first index of the sender's log; since version 8
+	Run           uint64                 `protobuf:"varint,13,opt,name=run,proto3" json:"run,omitempty"`        // as in ReplicaStatus
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10378,6 +10379,13 @@ func (x *RaftBatch) GetRead() bool {
 func (x *RaftBatch) GetFirst() uint64 {
 	if x != nil {
 		return x.First
+	}
+	return 0
+}
+
+func (x *RaftBatch) GetRun() uint64 {
+	if x != nil {
+		return x.Run
 	}
 	return 0
 }
@@ -11304,6 +11312,7 @@ type ReplicaStatus struct {
 	Census         *Census                `protobuf:"bytes,50,opt,name=census,proto3" json:"census,omitempty"`                              // on the leader; since version 9
 	Lags           []byte                 `protobuf:"bytes,55,opt,name=lags,proto3" json:"lags,omitempty"`                                  // on the leader, as JSON: Findings of internal/observe/lag
 	Flushes        []int64                `protobuf:"varint,56,rep,packed,name=flushes,proto3" json:"flushes,omitempty"`                    // how long the last syncs of its log took, in ns
+	Run            uint64                 `protobuf:"varint,57,opt,name=run,proto3" json:"run,omitempty"`                                   // random for each start of the replica; 0 up to release 0.4
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -11602,6 +11611,13 @@ func (x *ReplicaStatus) GetFlushes() []int64 {
 		return x.Flushes
 	}
 	return nil
+}
+
+func (x *ReplicaStatus) GetRun() uint64 {
+	if x != nil {
+		return x.Run
+	}
+	return 0
 }
 
 // Borders are the directories of one group that have their names in another.
@@ -12923,7 +12939,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"SizeWanted\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x16\n" +
 	"\x06ranges\x18\x02 \x01(\bR\x06ranges\x12'\n" +
-	"\x05pages\x18\x03 \x01(\v2\x11.rfs.metapb.RangeR\x05pages\"\xd8\x01\n" +
+	"\x05pages\x18\x03 \x01(\v2\x11.rfs.metapb.RangeR\x05pages\"\xea\x01\n" +
 	"\tRaftBatch\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x0e\n" +
@@ -12932,7 +12948,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tfrom_addr\x18\x05 \x01(\v2\x10.rfs.metapb.AddrR\bfromAddr\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\rR\aversion\x12\x12\n" +
 	"\x04read\x18\a \x01(\bR\x04read\x12\x14\n" +
-	"\x05first\x18\f \x01(\x04R\x05first\"\xde\x01\n" +
+	"\x05first\x18\f \x01(\x04R\x05first\x12\x10\n" +
+	"\x03run\x18\r \x01(\x04R\x03run\"\xde\x01\n" +
 	"\rSnapshotChunk\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x0e\n" +
@@ -12993,7 +13010,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12$\n" +
 	"\x04addr\x18\x02 \x01(\v2\x10.rfs.metapb.AddrR\x04addr\x12\x18\n" +
-	"\alearner\x18\x03 \x01(\bR\alearner\"\xb6\t\n" +
+	"\alearner\x18\x03 \x01(\bR\alearner\"\xc8\t\n" +
 	"\rReplicaStatus\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x12\n" +
@@ -13036,7 +13053,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05scrub\x18. \x01(\fR\x05scrub\x12*\n" +
 	"\x06census\x182 \x01(\v2\x12.rfs.metapb.CensusR\x06census\x12\x12\n" +
 	"\x04lags\x187 \x01(\fR\x04lags\x12\x18\n" +
-	"\aflushes\x188 \x03(\x03R\aflushes\"_\n" +
+	"\aflushes\x188 \x03(\x03R\aflushes\x12\x10\n" +
+	"\x03run\x189 \x01(\x04R\x03run\"_\n" +
 	"\aBorders\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12(\n" +

@@ -115,3 +115,21 @@ func TestACopyOfAReplicaDoesNotTakeItsPlace(t *testing.T) {
 		})
 	}
 }
+
+// The original could form another majority at the same time.
+func TestACopyOfAReplicaMakesNoMajority(t *testing.T) {
+	simnet.Run(t, "with one member", func(t *testing.T) {
+		c := newSite(t, 3)
+		time.Sleep(time.Second)
+		for i := range c.Replicas {
+			c.Stop(i)
+		}
+		c.Replicas[0].Addr = c.Addr("copy")
+		c.Start(0, false)
+		c.Start(1, false)
+		time.Sleep(15 * time.Second)
+		if c.Replicas[0].R.lead.Load() != nil || c.Replicas[1].R.lead.Load() != nil {
+			t.Error("the two have elected a leader")
+		}
+	})
+}

@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"rfs"
+	"rfs/internal/base/random"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -121,7 +122,7 @@ func Open(cfg Config) (*Group, error) {
 	g := &Group{
 		cfg: cfg, log: cfg.Log, done: make(chan struct{}),
 		inbox: make(chan *delivery, 256), proposals: make(chan *proposal, 1024), reads: make(chan *read, 1024), calls: make(chan func(), 64),
-		peers: peers{to: map[uint64]*peer{}, hint: map[uint64]transport.Addr{}, moved: map[uint64]move{}},
+		peers: peers{to: map[uint64]*peer{}, hint: map[uint64]transport.Addr{}, moved: map[uint64]move{}, run: random.Uint64() | 1},
 		pipe:  newPipeline(), waiting: waiting{byID: map[RequestID][]*proposal{}},
 		loopState: loopState{
 			changes: map[uint64]chan error{}, alive: map[uint64]bool{}, snapshots: map[uint64]View{},

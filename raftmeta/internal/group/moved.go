@@ -20,7 +20,7 @@ import (
 // configuration of the other replicas. A member has moved if
 //
 //   - it does not answer at its old address,
-//   - Config.Listed lacks that address, or another member answers there,
+//   - Config.Listed lacks that address, or another host answers there,
 //   - all hosts of Config.Listed answer, since a silent one may be the original under another name,
 //   - and exactly one of them has its id.
 
@@ -80,12 +80,12 @@ func (f *finder) isMissing(id uint64, at transport.Addr) bool {
 // lookFor redirects the messages for a member if it has moved.
 func (f *finder) lookFor(m attr.Member, at transport.Addr) {
 	to, found := f.search(m.ID)
-	switch there, _ := f.whoIsAt(at); { // last, since the member may only have been restarting
+	switch there, err := f.whoIsAt(at); { // last, since the member may only have been restarting
 	case there.ID == m.ID:
 		if m.ID == f.ID() {
 			f.alias = at
 		}
-	case there.ID == 0 && f.isListed(at):
+	case err != nil && f.isListed(at):
 	case found && !attr.SameAddr(to, at):
 		f.log.Warn("a metadata replica has a new address", "replica", m.ID, "old", at.Address, "new", to.Address)
 		f.peers.mu.Lock()

@@ -33,6 +33,7 @@ type peers struct {
 	hint map[uint64]transport.Addr // addresses of senders that were not yet known here as members
 
 	moved map[uint64]move
+	run   uint64 // this replica's: see refuseCopy
 }
 
 const (
@@ -57,6 +58,7 @@ type peer struct {
 
 	endTransfer context.CancelFunc // of the last snapshot, or nil; it belongs to the loop
 	failing     atomic.Bool        // the last request has failed
+	run         atomic.Uint64      // of the replica that has last answered at addr
 
 	mu        sync.Mutex
 	msgs      []*raftpb.Message
@@ -287,6 +289,7 @@ func (g *Group) exchange(ctx context.Context, p *peer, b *metapb.RaftBatch) (wir
 	}
 	self, rep := g.self.Load(), new(metapb.Response)
 	b.Cluster, b.From, b.To, b.FromAddr, b.Version = self.cluster[:], self.id, p.id, attr.AddrToPB(g.cfg.Addr), uint32(g.cfg.Version)
+	b.Run = g.peers.run
 	st, err := metapb.Exchange(ctx, route.To(conn, g.cfg.Number), g.cfg.Arena, wire.OpRaft, b, rep, 0)
 	return st, rep, err
 }

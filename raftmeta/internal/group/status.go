@@ -58,7 +58,7 @@ func (g *Group) Status(ctx context.Context) *metapb.ReplicaStatus {
 		AddFault(out, attr.FaultRemoved, fmt.Sprintf("metadata replica %d was removed from the cluster: stop rfsd, and empty %s except for its folders group-N; it can then be added again", g.ID(), g.cfg.Dir))
 	}
 	g.addStoreFaults(out)
-	out.Scrub = g.report()
+	out.Scrub, out.Run = g.report(), g.peers.run
 	if said := g.witness.load(); g.healing.unusable {
 		out.Cluster, out.Id, out.Role = said.Cluster[:], said.ID, roleStopped
 	}
