@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/metapb"
@@ -128,7 +129,8 @@ func (ps *packs) putPack(t *Tx, id rfs.InodeID, x *pack, since int64) {
 		t.del(sparseKey(t.half, x, id))
 		ps.sparse--
 	}
-	if x.since = 0; x.files > 0 && x.isSparse() && !pinned {
+	begun := x.next != 0 && x.canShrink() && ps.cluster.has(placement.Version9) // or a lost leader's attempt would stay
+	if x.since = 0; x.files > 0 && (x.isSparse() || begun) && !pinned {
 		x.since = max(since, 1)
 		t.set(sparseKey(t.half, x, id), nil)
 		ps.sparse++
@@ -198,12 +200,14 @@ func (ps *packs) repack(t *Tx, op *metapb.Repack) *metapb.Response {
 	id, next := rfs.InodeID(op.GetPack()), rfs.InodeID(op.GetNext())
 	x := t.readPack(id)
 	switch {
-	case x == nil || next != 0 && next != x.next || next == 0 && x.since == 0 && !ps.maySqueeze(t, id, x):
+	case x == nil || next != 0 && next != x.next || next == 0 && !ps.mayBegin(t, op, x):
 		return metapb.Refused(wire.StatusStale) // gone, superseded, or not worth a rewrite
 	case next != 0:
 		x.next = 0
 		ps.putPack(t, id, x, t.now)
-		t.keepForBackups(id)
+		if len(op.GetFiles()) > 0 { // otherwise the leader gives the attempt up
+			t.keepForBackups(id)
+		}
 		ps.movePacked(t, op, x.layout)
 		return &metapb.Response{}
 	}

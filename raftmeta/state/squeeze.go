@@ -1,8 +1,11 @@
 package state
 
 import (
+	"slices"
+
 	"rfs"
 	"rfs/placement"
+	"rfs/raftmeta/metapb"
 )
 
 // When space is short, the leader also rewrites packs that are not sparse (raftmeta/internal/keeper/squeeze.go).
@@ -10,8 +13,21 @@ import (
 // squeezeStep is how many records of packs one call of WastefulPacks reads at most.
 const squeezeStep = 1 << 15
 
+// mayBegin reports whether a rewrite is still worth its space. x is the record of its first pack.
+func (ps *packs) mayBegin(t *Tx, op *metapb.Repack, x *pack) bool {
+	var last rfs.InodeID
+	for _, f := range op.GetFiles() {
+		if id := rfs.InodeID(f.GetPack()); id != last {
+			if last = id; !ps.maySqueeze(t, id, t.readPack(id)) {
+				return false
+			}
+		}
+	}
+	return x.since != 0 || ps.maySqueeze(t, rfs.InodeID(op.GetPack()), x)
+}
+
 func (ps *packs) maySqueeze(t *Tx, id rfs.InodeID, x *pack) bool {
-	if !ps.cluster.has(placement.Version9) {
+	if x == nil || !ps.cluster.has(placement.Version9) {
 		return false
 	}
 	frees, err := t.freesAtOnce(id, x)
@@ -48,8 +64,16 @@ func (ps *packs) WastefulPacks(from rfs.InodeID, gain float64, most int) (out []
 			return true, err
 		}
 		p, err := v.sparsePack(inoAt(k))
-		out = append(out, p)
+		if !ps.hasCached(p.Files) { // it would hold up the packs that it is merged with
+			out = append(out, p)
+		}
 		return true, err
 	})
 	return out, next, err
+}
+
+func (ps *packs) hasCached(files []PackedFile) bool {
+	ps.mu.RLock()
+	defer ps.mu.RUnlock()
+	return slices.ContainsFunc(files, func(f PackedFile) bool { return ps.grants.isCached(f.Inode) })
 }

@@ -3,6 +3,7 @@ package state
 import (
 	"testing"
 
+	"rfs"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/grouppb"
@@ -33,6 +34,14 @@ func TestAFullerPackIsRewrittenOnlyIfThatFreesSpace(t *testing.T) {
 		if (rep.GetStatus() == 0) != (keeper == "none") {
 			t.Errorf("%s: the answer is %v", keeper, rep)
 		}
+		if rep.GetStatus() != 0 {
+			continue
+		}
+		listed, next := u.s.Summary().Sparse, rfs.InodeID(rep.GetOffset())
+		u.do(0, &metapb.Command{Op: &metapb.Command_Repack{Repack: &metapb.Repack{Pack: uint64(attr.PackOf(100)), Next: uint64(next)}}})
+		if listed != 1 || u.s.Summary().Sparse != 0 || !u.isPurged(next) {
+			t.Errorf("%d attempts were listed; the abandoned one is deleted: %v", listed, u.isPurged(next))
+		}
 	}
 }
 
@@ -40,13 +49,17 @@ func TestAMergeKeepsAllItsOldPacksForABackup(t *testing.T) {
 	u := newFS(t).project("d")
 	u.pack("a", 5000, 10)
 	other := uint64(attr.PackOf(200))
-	commit := &metapb.Commit{Size: 10, Written: new(int64(10)), Place: &metapb.Place{Pack: other}}
+	commit := &metapb.Commit{Size: 10, Written: new(int64(10)), Place: &metapb.Place{Pack: other, Offset: 5000}}
 	u.do(u.id, &metapb.Command{Op: &metapb.Command_Create{Create: &metapb.Create{Parent: u.dir, Name: []byte("b"), Commit: commit}}})
 	op := &metapb.Repack{Pack: uint64(attr.PackOf(100)), Files: []*metapb.Moved{
-		{Inode: u.ino("d/a"), From: 5000}, {Inode: u.ino("d/b"), Pack: other, To: 10},
+		{Inode: u.ino("d/a"), From: 5000}, {Inode: u.ino("d/b"), Pack: other, From: 5000, To: 10},
 	}}
 	op.Next = uint64(u.do(0, &metapb.Command{Op: &metapb.Command_Repack{Repack: op}}).GetOffset())
 	u.do(0, (&grouppb.Command{Op: &grouppb.Command_KeepPacks{KeepPacks: &grouppb.KeepPacks{Length: day}}}).Wrap())
+	again := &metapb.Repack{Pack: op.GetPack(), Files: op.GetFiles()}
+	if u.do(0, &metapb.Command{Op: &metapb.Command_Repack{Repack: again}}).GetStatus() == 0 {
+		t.Fatal("a merge begins that would free nothing")
+	}
 	u.do(0, &metapb.Command{Op: &metapb.Command_Repack{Repack: op}})
 	if at := u.stat("d/b").GetAttr().GetPlace(); at.GetPack() != op.GetNext() || at.GetOffset() != 10 || u.isPurged(attr.PackOf(200)) {
 		t.Errorf("the file is at %v; its old pack is deleted: %v", at, u.isPurged(attr.PackOf(200)))

@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -121,6 +122,10 @@ func (t *term) repack(r rewrite) error {
 	op.Next = uint64(rep.GetOffset())
 	q.Next = rfs.InodeID(op.Next)
 	if err := t.copyPack(p, &q); err != nil {
+		if errors.Is(err, rfs.ErrNoSpace) { // the other members have stored their shards, perhaps in the reserve
+			op.Files = nil
+			_ = t.execute(&metapb.Command{Op: &metapb.Command_Repack{Repack: op}}) // or the next attempt deletes them
+		}
 		return err
 	}
 	for {
