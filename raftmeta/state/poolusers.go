@@ -84,7 +84,7 @@ func (r reader) poolUser(id rfs.PoolID, kind byte, k, v []byte) (string, error) 
 		return "a directory that is being made", nil
 	case kInode:
 		n, err := decodeNode(inoAt(k), v)
-		if err != nil || n.Layout.Pool != id {
+		if err != nil || n.Layout.Pool != id || n.isStub() { // only its top follows a change of the pool
 			return "", err
 		}
 		return r.describeUser(n)
@@ -93,7 +93,7 @@ func (r reader) poolUser(id rfs.PoolID, kind byte, k, v []byte) (string, error) 
 		if subject[0] != kInode || v[0] == 0 {
 			return "", nil
 		}
-		if n, err := decodeNode(inoAt(subject[1:]), v[1:]); err != nil || n.Layout.Pool != id {
+		if n, err := decodeNode(inoAt(subject[1:]), v[1:]); err != nil || n.Layout.Pool != id || n.isStub() {
 			return "", err
 		}
 		return fmt.Sprintf("a snapshot of the directory with inode %d", uint64(inoAt(k))), nil
@@ -116,7 +116,7 @@ func (r reader) describeUser(n *Inode) (string, error) {
 		what = "directory"
 	}
 	if n.Nlink == 0 {
-		return fmt.Sprintf("a removed %s that is in a trash or still open (inode %d)", what, uint64(n.Inode)), nil
+		return fmt.Sprintf("a removed %s that is in a trash, in the stock or still open (inode %d)", what, uint64(n.Inode)), nil
 	}
 	_, name, err := r.nameOf(n)
 	if len(name) > 0 && !n.isTop() {

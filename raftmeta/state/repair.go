@@ -81,6 +81,9 @@ func (ns *names) repairName(t *Tx, op *metapb.Repair) *metapb.Response {
 		return metapb.Refused(wire.StatusNotFound)
 	}
 	if l := attr.FromPB(&metapb.Attr{Layout: op.GetLayout()}).Layout; l.K > 0 {
+		if no := ns.cluster.refuseClosed(l.Pool); no != nil {
+			return no
+		}
 		n := &Inode{written: true, plain: true, Attr: attr.New(&d.Attr, p.ent.inode, attr.TypeFile|0o600, d.UID, d.GID, t.now)}
 		n.Layout, n.Size = l, op.GetSize()
 		t.putEntry(d.Inode, p, op.GetName(), n)

@@ -87,6 +87,9 @@ func (p *prober) pass() rest {
 
 // probe looks for each stripe of a file, and for its last byte. These are the losses that a reader would notice.
 func (p *prober) probe(m *placement.Map, ino rfs.InodeID, c *replaced.Content) (*metapb.Probed, error) {
+	if m.IsRemoved(c.Layout.Pool) { // a restore has brought the file back, and its reads fail
+		return &metapb.Probed{Inode: uint64(ino)}, nil
+	}
 	var has, lacks atomic.Bool
 	for _, x := range c.Extents {
 		l := c.Layout
