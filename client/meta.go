@@ -70,6 +70,7 @@ type service interface {
 	HoldName(ino rfs.InodeID) bool
 	ReleaseName(ino rfs.InodeID)
 	Reopened(ino rfs.InodeID)
+	NoteUse(ctx context.Context, ino rfs.InodeID)
 	BeginPack(last rfs.InodeID) bool
 	PackFiles(files []session.PackedFile) map[rfs.InodeID]bool
 	DelayNames() (end func())
@@ -151,6 +152,7 @@ func (onlyMeta) OnLimits(func([]fair.Limit))        {}
 func (onlyMeta) HoldName(rfs.InodeID) bool                                    { return false }
 func (onlyMeta) ReleaseName(rfs.InodeID)                                      {}
 func (onlyMeta) Reopened(rfs.InodeID)                                         {}
+func (onlyMeta) NoteUse(context.Context, rfs.InodeID)                         {}
 func (onlyMeta) BeginPack(rfs.InodeID) bool                                   { return false }
 func (onlyMeta) PackFiles([]session.PackedFile) map[rfs.InodeID]bool          { return nil }
 func (onlyMeta) DelayNames() (end func())                                     { return func() {} }

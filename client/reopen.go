@@ -87,6 +87,7 @@ func (fs *FS) reopen(ctx context.Context, id rfs.InodeID, flags OpenFlags) *File
 		return nil
 	}
 	fs.meta.Reopened(id)
+	fs.meta.NoteUse(ctx, id)
 	return f
 }
 

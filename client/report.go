@@ -11,7 +11,6 @@ import (
 
 	"rfs"
 	"rfs/client/internal/work"
-	"rfs/internal/base/fair"
 	"rfs/raftmeta/attr"
 )
 
@@ -222,10 +221,7 @@ func (rp *reporter) awaitEarlierNames(ctx context.Context) error {
 	if dirty == 0 {
 		return nil
 	}
-	if writer := rp.stripes().Writer(); writer.User != 0 && fair.Of(ctx) != writer { // a recall, for example
-		ctx = fair.With(ctx, writer)
-	}
-	return rp.fs.meta.Precede(ctx, rp.id)
+	return rp.fs.meta.Precede(asWriter(ctx, rp.stripes()), rp.id)
 }
 
 // makeDurable returns when the metadata service has durably stored the file's size and names.

@@ -83,7 +83,7 @@ func (wb *writeBack) writeStripe(b *cache.Buffer, p plan) error {
 	}
 	// Earlier names go first, so that an old checkpoint is overwritten only when the new one exists.
 	if p.changes || p.gaps {
-		if err := fs.precede(ctx, wb.id, b.End()); err != nil {
+		if err := fs.precede(asWriter(ctx, wb.stripes()), wb.id, b.End()); err != nil {
 			return err
 		}
 	}

@@ -71,6 +71,9 @@ func (c *Client) Release(ino rfs.InodeID, mode attr.OpenMode) {
 // service hears of the size together with the name; Settle waits for that.
 func (c *Client) Commit(ctx context.Context, ino rfs.InodeID, spec attr.CommitSpec) (attr.Attr, error) {
 	a, err := c.For(ino).names.Commit(ctx, c.commitOf(ino, &spec))
+	if err == nil {
+		c.NoteUse(ctx, ino)
+	}
 	return a, inode("commit", ino, err)
 }
 

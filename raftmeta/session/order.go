@@ -32,6 +32,13 @@ func (c *Client) used(ctx context.Context, err error) error {
 	return err
 }
 
+// NoteUse orders the later changes of a context's user behind those in a file's group. It is meant for rfs's own client.
+func (c *Client) NoteUse(ctx context.Context, ino rfs.InodeID) {
+	if c = c.For(ino); c.number != 0 && fair.Of(ctx).User != 0 {
+		c.backlog.NoteDependent(fair.Of(ctx))
+	}
+}
+
 // holdsUp reports whether c's group lacks a visible change that the calls of ctx may depend on.
 func (c *Client) holdsUp(ctx context.Context) bool {
 	if c.number == 0 {

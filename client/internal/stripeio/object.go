@@ -29,6 +29,7 @@ type Object struct {
 	// WriteBack is the context in which buffered bytes are written. It ends with the client.
 	WriteBack trace.Task
 	writer    fair.Context // the parent of WriteBack; it names the user whose share the writes use
+	mixed     atomic.Bool  // writer has changed
 
 	account rfs.InodeID   // see For
 	stripes atomic.Uint32 // see Stripes; stored with mu held

@@ -32,7 +32,20 @@ func (ts *Targets) withKey(ctx context.Context) context.Context {
 }
 
 // WrittenBy says for whom the object's buffered bytes are written from now on.
-func (o *Object) WrittenBy(k fair.Key) { o.writer.Set(k) }
+func (o *Object) WrittenBy(k fair.Key) {
+	if was := o.Writer(); was != k && was != (fair.Key{}) {
+		o.mixed.Store(true)
+	}
+	o.writer.Set(k)
+}
+
+// SoleWriter is Writer, or the zero key if the object has had several.
+func (o *Object) SoleWriter() fair.Key {
+	if k := o.Writer(); !o.mixed.Load() {
+		return k
+	}
+	return fair.Key{}
+}
 
 // Writer returns the last argument of WrittenBy.
 func (o *Object) Writer() fair.Key { return o.writer.FairKey() }
