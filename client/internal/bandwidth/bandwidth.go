@@ -27,13 +27,16 @@ const burst = 100 * time.Millisecond
 // askEvery is how often a waiting call looks whether others need what it holds (fair.Debtor).
 const askEvery = 50 * time.Millisecond
 
+// maxDebt is how far such calls may get ahead of a limit. Otherwise a program that only maps a file would have none.
+const maxDebt = time.Minute
+
 // Limits are the limits of one client. The zero value has none. Its methods may be called from any goroutine.
 type Limits struct {
 	// Advance is the fraction of its bytes that a call pays before it begins. Each client should draw its own. Otherwise
 	// the clients of a job would all begin a call when the limit is set, and go on in waves that exceed it.
 	Advance float64
 
-	any atomic.Bool // there are buckets
+	all atomic.Pointer[[]fair.Limit] // those of the buckets
 
 	mu      sync.Mutex
 	buckets []*bucket
@@ -77,18 +80,20 @@ func (l *Limits) Set(all []fair.Limit) {
 		}
 		b.Limit, l.buckets = x, append(l.buckets, b)
 	}
-	l.any.Store(len(all) > 0)
+	l.all.Store(new(slices.Clone(all)))
 	l.wake()
 }
 
 // Any reports whether there is a limit. It takes no lock.
-func (l *Limits) Any() bool { return l.any.Load() }
+func (l *Limits) Any() bool {
+	all := l.all.Load()
+	return all != nil && len(*all) > 0
+}
 
-// Covers reports whether a limit applies to k.
+// Covers reports whether a limit applies to k. It takes no lock, since a common mount knows the limits of all jobs.
 func (l *Limits) Covers(k fair.Key) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return slices.ContainsFunc(l.buckets, func(b *bucket) bool { return b.Covers(k) })
+	all := l.all.Load()
+	return all != nil && slices.ContainsFunc(*all, func(x fair.Limit) bool { return x.Covers(k) })
 }
 
 // Exempt lets the calls on a file begin at once, until end is called. Their bytes still count. A recall needs this,
@@ -170,7 +175,7 @@ func (l *Limits) await(ctx context.Context, tickets []ticket, file rfs.InodeID, 
 	}()
 	for now := began; err == nil; now = time.Now() {
 		wait := min(timeLeft(queued, now), patience-now.Sub(began))
-		if wait <= 0 || slices.Contains(l.exempt, file) || fair.MayOwe(ctx) {
+		if wait <= 0 || slices.Contains(l.exempt, file) || wait <= maxDebt && fair.MayOwe(ctx) {
 			return nil
 		}
 		wait = min(wait, askEvery)
