@@ -215,6 +215,7 @@ type Command struct {
 	NoGrants bool     `protobuf:"varint,14,opt,name=no_grants,json=noGrants,proto3" json:"no_grants,omitempty"` // the leader sets it if the session may get no further open file or delegation; since version 8
 	Cleared  *Cleared `protobuf:"bytes,7,opt,name=cleared,proto3" json:"cleared,omitempty"`                     // the leader fills it in; since version 3
 	Arrived  uint64   `protobuf:"varint,15,opt,name=arrived,proto3" json:"arrived,omitempty"`                   // the leader's applied index when it got the command, if groups share a quota; since version 8
+	Passed   []uint64 `protobuf:"varint,9,rep,packed,name=passed,proto3" json:"passed,omitempty"`               // the leader fills it in: grants of /jobs that a space need not wait for; since version 9
 	Served   int64    `protobuf:"varint,8,opt,name=served,proto3" json:"served,omitempty"`                      // ns since 1970, the leader's clock; since version 4
 	// Types that are valid to be assigned to Op:
 	//
@@ -386,6 +387,13 @@ func (x *Command) GetArrived() uint64 {
 		return x.Arrived
 	}
 	return 0
+}
+
+func (x *Command) GetPassed() []uint64 {
+	if x != nil {
+		return x.Passed
+	}
+	return nil
 }
 
 func (x *Command) GetServed() int64 {
@@ -8170,10 +8178,11 @@ type Response struct {
 	Stock         *Stock         `protobuf:"bytes,97,opt,name=stock,proto3" json:"stock,omitempty"`
 	Loss          *Loss          `protobuf:"bytes,104,opt,name=loss,proto3" json:"loss,omitempty"`
 	Damage        []*Damage      `protobuf:"bytes,105,rep,name=damage,proto3" json:"damage,omitempty"`
-	Group         []byte         `protobuf:"bytes,124,opt,name=group,proto3" json:"group,omitempty"`                     // to GroupCommand, GroupQuery and GetGroups
-	Awaits        uint64         `protobuf:"varint,125,opt,name=awaits,proto3" json:"awaits,omitempty"`                  // nothing was done yet: the command waits for this intent, which another group has to carry out
-	Truncated     uint64         `protobuf:"fixed64,126,opt,name=truncated,proto3" json:"truncated,omitempty"`           // to a Request: a clock at or above the tags of all truncations, which later writes must exceed; 0: no news
-	NoPages       bool           `protobuf:"varint,127,opt,name=no_pages,json=noPages,proto3" json:"no_pages,omitempty"` // to a Commit or a Getattr: no other session has a page lease of the file
+	Group         []byte         `protobuf:"bytes,124,opt,name=group,proto3" json:"group,omitempty"`                        // to GroupCommand, GroupQuery and GetGroups
+	Awaits        uint64         `protobuf:"varint,125,opt,name=awaits,proto3" json:"awaits,omitempty"`                     // nothing was done yet: the command waits for this intent, which another group has to carry out
+	Truncated     uint64         `protobuf:"fixed64,126,opt,name=truncated,proto3" json:"truncated,omitempty"`              // to a Request: a clock at or above the tags of all truncations, which later writes must exceed; 0: no news
+	NoPages       bool           `protobuf:"varint,127,opt,name=no_pages,json=noPages,proto3" json:"no_pages,omitempty"`    // to a Commit or a Getattr: no other session has a page lease of the file
+	ForSpace      bool           `protobuf:"varint,128,opt,name=for_space,json=forSpace,proto3" json:"for_space,omitempty"` // delegated is /jobs, and Command.passed applies
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8687,6 +8696,13 @@ func (x *Response) GetTruncated() uint64 {
 func (x *Response) GetNoPages() bool {
 	if x != nil {
 		return x.NoPages
+	}
+	return false
+}
+
+func (x *Response) GetForSpace() bool {
+	if x != nil {
+		return x.ForSpace
 	}
 	return false
 }
@@ -12117,7 +12133,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bLockWait\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x04R\x05nonce\x12\x19\n" +
-	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xd0 \n" +
+	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xe8 \n" +
 	"\aCommand\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x04R\x05nonce\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x10\n" +
@@ -12128,6 +12144,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\tno_grants\x18\x0e \x01(\bR\bnoGrants\x12-\n" +
 	"\acleared\x18\a \x01(\v2\x13.rfs.metapb.ClearedR\acleared\x12\x18\n" +
 	"\aarrived\x18\x0f \x01(\x04R\aarrived\x12\x16\n" +
+	"\x06passed\x18\t \x03(\x04R\x06passed\x12\x16\n" +
 	"\x06served\x18\b \x01(\x03R\x06served\x12<\n" +
 	"\fopen_session\x18\x10 \x01(\v2\x17.rfs.metapb.OpenSessionH\x00R\vopenSession\x129\n" +
 	"\vend_session\x18\x11 \x01(\v2\x16.rfs.metapb.EndSessionH\x00R\n" +
@@ -12723,7 +12740,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\fReportTarget\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\fR\x06target\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x12\n" +
-	"\x04lags\x18\x03 \x01(\fR\x04lags\"\xc1\x12\n" +
+	"\x04lags\x18\x03 \x01(\fR\x04lags\"\xdf\x12\n" +
 	"\bResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\rR\x06status\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x18\n" +
@@ -12795,7 +12812,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05group\x18| \x01(\fR\x05group\x12\x16\n" +
 	"\x06awaits\x18} \x01(\x04R\x06awaits\x12\x1c\n" +
 	"\ttruncated\x18~ \x01(\x06R\ttruncated\x12\x19\n" +
-	"\bno_pages\x18\x7f \x01(\bR\anoPages\"y\n" +
+	"\bno_pages\x18\x7f \x01(\bR\anoPages\x12\x1c\n" +
+	"\tfor_space\x18\x80\x01 \x01(\bR\bforSpace\"y\n" +
 	"\n" +
 	"RangeLease\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12%\n" +

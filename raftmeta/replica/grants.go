@@ -12,6 +12,7 @@ import (
 	"rfs/internal/base/pause"
 	"rfs/internal/grant"
 	"rfs/internal/observe/trace"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
@@ -188,8 +189,13 @@ func (l *lead) withNames(ctx context.Context, id rfs.SessionID, f func() *metapb
 		if holder == 0 {
 			defer l.bars.recall(object)()
 		}
-		// The end of an intent names the session whose command it carries out.
-		if !l.recallNames(ctx, cmp.Or(id, rfs.SessionID(rep.GetSession())), object, holder) {
+		var recalled bool
+		if rep.GetForSpace() && l.r.st.Version() >= placement.Version9 {
+			recalled = l.recallJobsDir(ctx, object)
+		} else { // the end of an intent names the session whose command it carries out
+			recalled = l.recallNames(ctx, cmp.Or(id, rfs.SessionID(rep.GetSession())), object, holder)
+		}
+		if !recalled {
 			return l.pending()
 		}
 	}
@@ -214,6 +220,11 @@ func letAnswer(ctx context.Context, held []state.Grant) {
 // recallNames recalls the delegations of a directory, or the local locks of a file, from all sessions but id. If only
 // is not 0, it recalls from that session alone. It reports whether the sessions have answered.
 func (l *lead) recallNames(ctx context.Context, id rfs.SessionID, ino rfs.InodeID, only rfs.SessionID) bool {
+	return l.recallUntil(ctx, id, ino, only, func(held []state.Grant) bool { return len(held) == 0 })
+}
+
+// recallUntil is recallNames, but ends when the remaining holders are negligible.
+func (l *lead) recallUntil(ctx context.Context, id rfs.SessionID, ino rfs.InodeID, only rfs.SessionID, negligible func([]state.Grant) bool) bool {
 	return l.await(ctx, func() (<-chan struct{}, bool) {
 		change := l.opens.on(ino)
 		held, at := l.r.st.Delegations(id, ino)
@@ -221,7 +232,7 @@ func (l *lead) recallNames(ctx context.Context, id rfs.SessionID, ino rfs.InodeI
 		l.blame(ctx, held)
 		l.grants.recall(grant.Names, ino, held, at)
 		letAnswer(ctx, held)
-		return change, len(held) == 0
+		return change, negligible(held)
 	})
 }
 

@@ -52,6 +52,7 @@ type lead struct {
 	leases  leases
 	turns   turns
 	limiter limiter
+	readers jobReaders
 	heard   sync.Map // when each host last sent a request: *atomic.Int64, in ns since the leadership began
 }
 
@@ -87,6 +88,7 @@ func (r *Replica) newLead(term uint64) *lead {
 	r.group.Go(l.watchLeases)
 	r.group.Go(l.forgetContacts)
 	r.group.Go(l.watchHost)
+	r.group.Go(l.recallPassed)
 	r.group.Go(func() {
 		l.clock.Ready(l.ctx)
 		l.peers.Run(l.keeper.Run)

@@ -228,6 +228,7 @@ func (r *Replica) execute(ctx context.Context, cmd *metapb.Command) *metapb.Resp
 	if cmd.GetArrived() == 0 && r.st.SharesQuotas() {
 		cmd.Arrived = r.st.Summary().Index
 	}
+	cmd.Passed = r.lead.Load().passed(cmd)
 	var entries [][]byte
 	for _, step := range r.stepsOf(cmd) {
 		if r.st.Version() >= placement.Version4 {

@@ -376,12 +376,13 @@ func (s *Machine) runAgain(t *Tx, cmd *metapb.Command) (wait *metapb.Response) {
 	}
 	outer, now := t.cmd, t.now
 	defer func() { t.cmd, t.now, t.session = outer, now, 0 }()
+	cmd = withPassed(cmd, outer)
 	t.cmd, t.session = cmd, rfs.SessionID(cmd.GetSession())
 	if p := s.pauses.inTheWay(t, cmd); p != nil {
 		return &metapb.Response{Paused: p.GetObject()}
 	}
 	if dir := s.delegatedCommand(t, cmd, false); dir != 0 {
-		return &metapb.Response{Delegated: uint64(dir), Session: cmd.GetSession()}
+		return &metapb.Response{Delegated: uint64(dir), Session: cmd.GetSession(), ForSpace: t.waitsForJobsDir(cmd, dir)}
 	}
 	// If the command meets another border now, it has a new intent. If it lacks room, the client's resend gets that.
 	if rep := s.step(t, cmd); !isTriedAgain(cmd, rep) && cmd.GetNonce() != 0 {

@@ -56,7 +56,7 @@ func (s *Machine) Apply(t *Tx, index uint64, cmd *metapb.Command) *metapb.Respon
 		return &metapb.Response{Paused: p.GetObject()}
 	}
 	if dir := s.delegatedCommand(t, cmd, false); dir != 0 {
-		return &metapb.Response{Delegated: uint64(dir)}
+		return &metapb.Response{Delegated: uint64(dir), ForSpace: t.waitsForJobsDir(cmd, dir)}
 	}
 	rep := s.step(t, cmd)
 	if isTriedAgain(cmd, rep) { // so the answer is not stored

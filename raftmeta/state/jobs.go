@@ -123,7 +123,9 @@ func (js *jobs) delegatedJob(t *Tx, cmd *metapb.Command) rfs.InodeID {
 	case *metapb.Command_CreateJob, *metapb.Command_EndJob:
 		dirs = []rfs.InodeID{rfs.RootInode} // if /jobs is missing, CreateJob makes it in the root
 		if d := t.jobsDir(); d != nil {
-			dirs[0] = d.Inode
+			if dirs[0] = d.Inode; js.grants.arePassed(d.Inode, cmd.GetPassed()) {
+				return js.grants.treeInTheWay(t, 0, d.Inode)
+			}
 		}
 	case *metapb.Command_RemoveFiles:
 		if dir, cookie := js.removedDir(t, rfs.InodeID(op.RemoveFiles.GetSpace())); dir != 0 {

@@ -44,6 +44,10 @@ type View interface {
 	// Backups.
 	HasDuePacks(passed int64) (bool, error)
 
+	// The readers of /jobs.
+	JobsDir() (dir rfs.InodeID, change uint64)
+	IsOnlyRead(dir rfs.InodeID) bool
+
 	// The removal of pools.
 	PoolUser(ctx context.Context, id rfs.PoolID) (string, error)
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"rfs"
 	"rfs/client"
 	"rfs/internal/base/pause"
 	"rfs/internal/vfs"
@@ -239,6 +240,43 @@ func TestTheLeadershipDoesNotFlap(t *testing.T) {
 			if s.must(s.c.admin.MoveLeader(s.ctx, d.node.Addr)); w.leader() != d.name {
 				s.Errorf("%q leads instead of %s", w.leader(), d.name)
 			}
+		}
+	})
+}
+
+// The reader learns of the change when it is back, also from another leader.
+func TestASilentReaderHoldsUpNoJob(t *testing.T) {
+	tell(t, func(s *story) {
+		create := func(name string) {
+			_, err := s.c.admin.CreateJob(s.ctx, attr.JobSpec{Name: name})
+			s.must(err)
+		}
+		create("old")
+		w, a := &ward{story: s}, s.actor("login")
+		jobs, err := a.Lookup(s.ctx, rfs.RootInode, "jobs")
+		s.must(err)
+		has := func(name string) bool {
+			_, err := a.Lookup(s.ctx, jobs.Inode, name)
+			return err == nil
+		}
+		for range 20 {
+			has("old")
+			has("new")
+			time.Sleep(10 * time.Millisecond)
+		}
+		for _, d := range s.c.metas {
+			s.c.net.Cut("login", d.name, 4*time.Second)
+		}
+		began := time.Now()
+		create("new")
+		_, err = s.c.admin.EndJob(s.ctx, "old", 0)
+		if s.must(err); time.Since(began) < time.Second || time.Since(began) >= 3500*time.Millisecond {
+			s.Errorf("the commands take %v", time.Since(began))
+		}
+		other := s.c.metas[slices.IndexFunc(s.c.metas, func(d *daemon) bool { return d.name != w.leader() })]
+		s.must(s.c.admin.MoveLeader(s.ctx, other.node.Addr))
+		if time.Sleep(5 * time.Second); has("old") || !has("new") {
+			s.Error("the reader has the old names")
 		}
 	})
 }
