@@ -18,7 +18,8 @@ import (
 // All common mounts read /jobs, so one frozen node would stop the start and the end of every job for a lease. The
 // leader passes over a reader that has not answered for passAfter. The reader keeps its delegation, and sees the change
 // when it gets the recall.
-const passAfter = 2 * time.Second
+
+func (l *lead) passAfter() time.Duration { return min(2*time.Second, l.r.opts.SessionLease/4) }
 
 // jobReaders has the recalls of /jobs for spaces. The zero value is ready.
 type jobReaders struct {
@@ -27,7 +28,7 @@ type jobReaders struct {
 }
 
 // note keeps the recalls of the present holders, and reports whether all are overdue.
-func (jr *jobReaders) note(held []state.Grant) (overdue bool) {
+func (jr *jobReaders) note(held []state.Grant, passAfter time.Duration) (overdue bool) {
 	jr.mu.Lock()
 	defer jr.mu.Unlock()
 	old, now, overdue := jr.recalled, time.Now(), true
@@ -50,9 +51,9 @@ func (l *lead) passed(cmd *metapb.Command) (grants []uint64) {
 	l.readers.mu.Lock()
 	defer l.readers.mu.Unlock()
 	for index, since := range l.readers.recalled {
-		if age := time.Since(since); age > 2*l.r.opts.SessionLease+passAfter {
+		if age := time.Since(since); age > 2*l.r.opts.SessionLease {
 			delete(l.readers.recalled, index)
-		} else if age >= passAfter {
+		} else if age >= l.passAfter() {
 			grants = append(grants, index)
 		}
 	}
@@ -63,7 +64,7 @@ func (l *lead) passed(cmd *metapb.Command) (grants []uint64) {
 // recallJobsDir is recallNames for the begin or the end of a space.
 func (l *lead) recallJobsDir(ctx context.Context, dir rfs.InodeID) bool {
 	return l.recallUntil(ctx, 0, dir, 0, func(held []state.Grant) bool {
-		return l.readers.note(held) && groupstate.Of(l.r.st).IsOnlyRead(dir)
+		return l.readers.note(held, l.passAfter()) && groupstate.Of(l.r.st).IsOnlyRead(dir)
 	})
 }
 
