@@ -196,6 +196,38 @@ func TestOneRailIsLate(t *testing.T) {
 	})
 }
 
+func TestASlowRailIsAvoidedUntilItIsMended(t *testing.T) {
+	w, net := simWorld(t, sim.Config{Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.1")}}, sim.Config{Addrs: []netip.Addr{netip.MustParseAddr("10.0.1.1")}})
+	w.devices = []string{"sim0", "sim1"}
+	client, server := mustNew(t, w.config(w.fabric(t))), mustNew(t, w.config(w.fabric(t)))
+	l, addr := w.listen(t)
+	serve(t, server, l, w.echo)
+	c := dial(t, client, addr)
+	w.spread(t, c, server, 4)
+	var mended atomic.Bool
+	var delayed atomic.Int64
+	net.Fault(func(a sim.Attempt) (v sim.Verdict) {
+		if a.Device == "sim0" && a.Opcode == verbs.OpWrite && a.Attempt == 0 && !mended.Load() {
+			delayed.Add(1)
+			v.Delay = time.Second
+		}
+		return v
+	})
+	named := func() string {
+		w.checkEcho(t, c, 64<<10, 1)
+		return client.SlowRails()[addr]
+	}
+	until(t, "the rail is named", func() bool { return named() != "" })
+	delayed.Store(0)
+	for range 40 {
+		if name := named(); name != "sim0:1 (10.0.0.1) to 10.0.0.1" || delayed.Load() > 5 {
+			t.Fatalf("%q is named, and has got %d more calls", name, delayed.Load())
+		}
+	}
+	mended.Store(true)
+	until(t, "the rail is used again", func() bool { return named() == "" })
+}
+
 // Queue pairs fail at random moments, and replies are lost, unacknowledged or duplicated. Each
 // write is applied once.
 func TestLostReplyAppliedOnce(t *testing.T) {

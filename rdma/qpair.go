@@ -53,6 +53,7 @@ type qpair struct {
 	d       *device
 	path    discover.Path
 	peer    netip.Addr
+	remote  verbs.GID // of the peer's port, once connected
 	mtu     verbs.MTU // of the path, once connected
 	strides bool      // the peer has offered them
 	epoch   uint32
@@ -205,7 +206,7 @@ func (q *qpair) Connect(peer []byte) error {
 	}
 	// The timeout must cover the peer's ACK delay, and as much again for the packets in transit.
 	x.Timeout = max(x.Timeout, min(o.ackDelay+2, maxAckDelay))
-	q.mtu, q.strides = x.PathMTU, o.strides
+	q.mtu, q.strides, q.remote = x.PathMTU, o.strides, o.gid
 	q.qp.SetECE(o.ece)
 	if err := q.qp.ReadyToReceive(x); err != nil {
 		return err
@@ -217,6 +218,11 @@ func (q *qpair) Connect(peer []byte) error {
 	defer q.mu.Unlock()
 	q.credits = int(o.receives)
 	return nil
+}
+
+// Rail names the ports of both ends.
+func (q *qpair) Rail() string {
+	return fmt.Sprintf("%s:%d (%v) to %v", q.path.Device, q.path.Port, q.path.GID.Unmap(), netip.AddrFrom16(q.remote).Unmap())
 }
 
 // otherSubnet reports whether two InfiniBand ports are in different subnets. The first half of a GID is the subnet

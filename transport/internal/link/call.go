@@ -41,9 +41,11 @@ type call struct {
 	key      fair.Key
 	op       wire.Op
 
-	link    *link  // the link that carries the request; nil while the call waits for one
-	sent    bool   // the request has been sent to the session identified by cookie
-	cookie  uint64 // identifies the server's session
+	link    *link     // the link that carries the request; nil while the call waits for one
+	sent    bool      // the request has been sent to the session identified by cookie
+	cookie  uint64    // identifies the server's session
+	lane    *lane     // of link, if the call is timed
+	bound   time.Time // when a timed call got its link
 	attempt uint16
 	pending int // frames of this call that a link has yet to write
 
@@ -84,7 +86,7 @@ func (k *call) begin(ctx context.Context, key fair.Key, op wire.Op, hdr, src []b
 	k.src, k.dst, k.ownCRC = src, dst, k.c.t.cfg.OwnCRC(op)
 	k.key, k.op = key, op
 	k.deadline, _ = ctx.Deadline()
-	k.link, k.sent, k.attempt = nil, false, 0
+	k.link, k.lane, k.sent, k.attempt = nil, nil, false, 0
 	k.reading, k.replied, k.cancelling, k.acked, k.err = false, false, false, false, nil
 	k.reply = transport.Reply{Header: into[:0]}
 	k.active = true
@@ -117,7 +119,7 @@ func (k *call) chooseLink() (l *link) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.waitsForLink() {
-		l = k.c.pickLink(k.ch, len(k.src)+k.dst.n)
+		l = k.c.pickFor(k.ch, k.op, len(k.src)+k.dst.n)
 	}
 	switch {
 	case l == nil:
@@ -166,6 +168,9 @@ func (k *call) bind(l *link) error {
 	}
 	binary.LittleEndian.PutUint32(k.reqFrame.msg[wire.HeaderSize+28:], uint32(lentLen))
 	k.link, k.sent, k.cookie = l, true, l.cookie
+	if k.c.isTimed(k.op, len(k.src)+k.dst.n) {
+		k.lane, k.bound = l.lane, time.Now()
+	}
 	k.attempt++
 	k.pending++
 	binary.LittleEndian.PutUint16(k.reqFrame.msg[wire.HeaderSize+2:], k.attempt)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"rfs"
 	"rfs/internal/base/fair"
@@ -25,6 +26,7 @@ type Conn struct {
 
 	window window
 	spread spread
+	lanes  lanes
 	links  [maxStreams]atomic.Pointer[link]
 	calls  [maxMessages]atomic.Pointer[call] // by channel
 
@@ -95,6 +97,9 @@ func (c *Conn) CallInto(ctx context.Context, op wire.Op, hdr []byte, src, dst tr
 	k.begin(ctx, key, op, hdr, from, to, into)
 	k.dispatch(tryWrite)
 	r, err := k.wait(ctx)
+	if k.lane != nil {
+		c.judge(k.lane, time.Since(k.bound), err == nil && r.Status == wire.StatusOK && len(from)+r.Pushed >= longPayload)
+	}
 	id := k.id
 	c.window.release(ch)
 	watch.ended(id, op, hdr, err)
@@ -168,6 +173,7 @@ func (c *Conn) UseRail(rail int) bool {
 
 // publish makes a link available to calls, and sends the calls that were waiting for a link.
 func (c *Conn) publish(l *link) {
+	l.lane = c.lanes.of(l.qp)
 	c.links[l.stream].Store(l)
 	c.t.cfg.Log.Debug("transport: link up", "peer", l.peer, "stream", l.stream, "carrier", l.carrier())
 	if c.ctx.Err() != nil {

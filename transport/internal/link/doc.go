@@ -23,6 +23,7 @@
 //	server          server.go session.go request.go pull.go reply.go: handlers, payload in and out; credits.go
 //	many clients    rounds.go lull.go: handlers start in rounds, by fair shares
 //	idle clients    spread.go: over RDMA they keep one link
+//	rails           rails.go finds them, and lanes.go avoids a slow one
 //	slow calls      trace.go: the client's part of `rfs trace`; a handler's context has the server's
 //	one link        link.go frame.go reader.go writer.go: frames in and out, keepalive
 //	authentication  handshake.go keys.go tls.go; gate.go bounds the peers without it
@@ -38,6 +39,6 @@
 //   - Payload is read from the socket straight into its Buf, and written from it.
 //
 // Locks are taken in this order: Transport.mu, then Conn.mu or session.mu, then
-// call.mu or request.mu, then link.mu. None is held while a frame's owner is told
+// call.mu or request.mu, then link.mu or lanes.mu. None is held while a frame's owner is told
 // that the frame was written.
 package link

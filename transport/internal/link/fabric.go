@@ -46,7 +46,8 @@ type accepter interface {
 // A QPair is one end of a queue pair. Its methods may be called from any goroutine.
 //
 // It may also have a method Narrow() error, which the client calls if short messages get through but long ones do not.
-// Narrow makes later queue pairs to that peer use a smaller MTU for a while.
+// Narrow makes later queue pairs to that peer use a smaller MTU for a while. With a method Rail() string, which names the
+// ports of both ends, the client avoids slow rails.
 type QPair interface {
 	// Offer describes this end, for the peer's Connect.
 	Offer() []byte

@@ -30,6 +30,7 @@ type link struct {
 	key    wire.KeyID // the cluster key of both ends
 
 	// These fields are used only at the client's end.
+	lane      *lane           // nil without a queue pair
 	cookie    uint64          // names the session that the server had for this link
 	confirmed chan struct{}   // closed once the queue pair has carried CREDIT and a full-size PING and PONG
 	probing   bool            // CREDIT has arrived, and the PONG of the MTU probe is outstanding

@@ -63,7 +63,7 @@ func (c *Conn) spare(stream int) <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	first := c.links[0].Load()
-	if stream == 0 || first == nil || first.qp == nil || first.dead.Load() || c.onlyRail.Load() != nil ||
+	if stream == 0 || first == nil || first.qp == nil || first.dead.Load() || first.lane.isAvoided() || c.onlyRail.Load() != nil ||
 		time.Since(s.busy) < quietTicks*c.t.cfg.Keepalive {
 		return nil
 	}
@@ -95,10 +95,15 @@ func (c *Conn) retire(l *link) bool {
 		}
 		return false
 	}
-	l.markDead(errHangup) // or the server's hangup might count as an error
-	l.sendGoaway(wire.ReasonClosing, "the link is not needed")
-	l.fail(errHangup)
+	l.hangUp("the link is not needed")
 	return true
+}
+
+// hangUp closes a link of a Conn that goes on.
+func (l *link) hangUp(why string) {
+	l.markDead(errHangup) // or the server's hangup might count as an error
+	l.sendGoaway(wire.ReasonClosing, why)
+	l.fail(errHangup)
 }
 
 // shrink frees what a session keeps only for speed. It is called when a link ends, as those of a client do that has

@@ -16,9 +16,10 @@ type Transport struct {
 	epoch atomic.Uint32
 	keys  atomic.Pointer[keyring]
 
-	security atomic.Pointer[security]
-	stats    counters
-	credits  credits
+	security  atomic.Pointer[security]
+	stats     counters
+	credits   credits
+	slowRails sync.Map // the *Conn of each *lane that has failed a trial
 
 	// Peers that are not yet authenticated. Those on this host have a gate of their
 	// own, so that peers on the network cannot keep them out.
