@@ -55,6 +55,9 @@ func (s *Server) Start(ctx context.Context) error {
 		return err
 	}
 	s.wg.Go(s.heartbeats)
+	if to, ok := s.opts.Meta.(lagReporter); ok {
+		s.wg.Go(func() { s.watchPaths(to) })
+	}
 	for _, t := range s.targets {
 		if !s.upgradeStore(t) {
 			s.wg.Go(func() { s.upgrader(t) })

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"rfs"
@@ -23,11 +24,15 @@ func (s *Server) send(ctx context.Context, m *placement.Map, t rfs.TargetID, op 
 	if n == nil {
 		return transport.Reply{}, fmt.Errorf("not in the map of epoch %d: %w", m.Epoch, rfs.ErrUnavailable)
 	}
+	var rep transport.Reply
 	c, err := s.peers.Conn(ctx, n.Addr)
-	if err != nil {
-		return transport.Reply{}, err
+	if err == nil {
+		rep, err = c.Call(ctx, op, hdr, src, dst)
 	}
-	return c.Call(ctx, op, hdr, src, dst)
+	if err != nil && !errors.Is(err, context.Canceled) {
+		s.paths.miss(n.ID, t)
+	}
+	return rep, err
 }
 
 // A localRequest is a request from this server to one of its own targets.

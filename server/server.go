@@ -150,6 +150,7 @@ type Server struct {
 	clock   *hlc.Clock
 	targets map[rfs.TargetID]*target
 	peers   *transport.Lines
+	paths   paths
 	host    *chore.Host
 	healer  *heal.Healer
 	leader  *leader.Leader

@@ -40,6 +40,12 @@ func (p *Picture) lagOf(f *lag.Finding) Problem {
 		x.Text += fmt.Sprintf(", and %v for others", f.Usual.Round(10*time.Microsecond))
 	}
 	switch {
+	case f.Rail != "":
+		x.Name, x.Text = "rail_slow", fmt.Sprintf("requests from %s to node %s avoid a slow rail: %s", hosts, server, f.Rail)
+		x.Remedy = "check the ports and cables of that rail; it is used again within a minute"
+	case f.Servers:
+		x.Name, x.Text = "servers_cut", fmt.Sprintf("node %s has not answered %s for %v", server, hosts, f.Wait.Round(time.Second))
+		x.Remedy = "check the cables and routes between them, since rebuilds wait; if this lasts, stop rfsd at one end"
 	case f.Why != "":
 		x.Name, x.Text, x.Command = "server_slow", x.Text+": "+f.Why, on(server, "rfs doctor")
 		x.Remedy = "repair it, or drain its targets; they stay up, because slots would lose their last protection"

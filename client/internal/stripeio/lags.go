@@ -7,6 +7,7 @@ import (
 
 	"rfs/internal/base/pause"
 	"rfs/internal/observe/lag"
+	"rfs/transport"
 	"rfs/transport/wire"
 )
 
@@ -37,7 +38,8 @@ func (s *target) paceOf(op wire.Op) *pace {
 func (ts *Targets) reportLags(to lagReporter) {
 	var samples []lag.Sample
 	for pause.For(ts.work.Ctx, lag.Round) {
-		var all []lag.Report
+		ts.reportSilent()
+		all := ts.slowRails()
 		for kind := range allPaces {
 			samples = ts.appendSamples(samples[:0], kind)
 			all = append(all, lag.Compare(samples)...)
@@ -69,4 +71,34 @@ func (ts *Targets) appendSamples(to []lag.Sample, kind int) []lag.Sample {
 		}
 	}
 	return to
+}
+
+// reportSilent repeats the reports about targets that leave writes unanswered. Each write reports only once in a timeout.
+func (ts *Targets) reportSilent() {
+	for _, v := range ts.byID.Range {
+		seen := v.(*target)
+		p := &seen.paces[preparePace]
+		if since := p.silent.Load(); since != 0 && p.inFlight.Load() > 0 && ts.silence(seen.id, time.Unix(0, since)) >= ts.cfg.CallTimeout {
+			ts.report(seen.id, errSilent)
+		}
+	}
+}
+
+// slowRails returns a report for each node to which the transport avoids a rail.
+func (ts *Targets) slowRails() (all []lag.Report) {
+	t, ok := ts.cfg.Transport.(interface {
+		SlowRails() map[transport.Addr]string
+	})
+	if !ok {
+		return nil
+	}
+	m, slow := ts.Map(), t.SlowRails()
+	for i := 0; i < len(m.Targets) && len(slow) > 0; i++ {
+		id := m.Targets[i].ID
+		if n := m.NodeOf(id); n != nil && m.IsUp(id) && slow[n.Addr] != "" {
+			all = append(all, lag.Report{Target: id, Rail: slow[n.Addr]})
+			delete(slow, n.Addr)
+		}
+	}
+	return all
 }

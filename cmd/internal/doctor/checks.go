@@ -252,7 +252,8 @@ func (f *Facts) cluster() *Check {
 		return fine("it has no problem")
 	}
 	worst := f.Status.Problems[0]
-	return found(worst.Severity, fmt.Sprintf("`rfs status` has all %d problems, with their remedies", len(f.Status.Problems)), "%s", worst.Text)
+	remedy := fmt.Sprintf("%s; `rfs status` has all %d problems, with their remedies", worst.Remedy, len(f.Status.Problems))
+	return found(worst.Severity, strings.TrimPrefix(remedy, "; "), "%s", worst.Text)
 }
 
 // Show prints the checks.

@@ -27,7 +27,13 @@ type Board struct {
 type ends struct {
 	host   string
 	target rfs.TargetID
-	node   rfs.NodeID // zero if the target does not stand out
+	subject
+}
+
+// A subject is what one Finding is about.
+type subject struct {
+	node          rfs.NodeID // zero if the target does not stand out
+	rail, servers bool
 }
 
 type note struct {
@@ -43,11 +49,16 @@ type Finding struct {
 	Wait    time.Duration  `json:"wait_ns"`  // the longest
 	Usual   time.Duration  `json:"usual_ns"` // as in its Report
 	Lasted  time.Duration  `json:"lasted_ns"`
+	Rail    string         `json:"rail,omitempty"`    // as in one of its Reports
+	Servers bool           `json:"servers,omitempty"` // the hosts are storage nodes
 
 	// The leader adds these.
 	Busy bool   `json:"busy,omitempty"` // the load explains the waits
 	Why  string `json:"why,omitempty"`  // what its own measurement has found
 }
+
+// HoldsUpClients reports whether clients wait for one node, and have no way around it.
+func (f *Finding) HoldsUpClients() bool { return !f.Node.IsZero() && f.Rail == "" && !f.Servers }
 
 // Add notes a host's report about a target of a node.
 func (b *Board) Add(host string, node rfs.NodeID, r Report, now time.Time) {
@@ -57,7 +68,7 @@ func (b *Board) Add(host string, node rfs.NodeID, r Report, now time.Time) {
 	if !r.standsOut() {
 		node = rfs.NodeID{}
 	}
-	at := ends{host, r.Target, node}
+	at := ends{host, r.Target, subject{node, r.Rail != "", r.Server != ""}}
 	x := b.notes[at]
 	if now.Sub(x.last) > lasts {
 		x.first = now
@@ -69,14 +80,15 @@ func (b *Board) Add(host string, node rfs.NodeID, r Report, now time.Time) {
 // counts returns false. The longest wait comes first.
 func (b *Board) Findings(lasted time.Duration, now time.Time, counts func(rfs.TargetID) bool) []Finding {
 	maps.DeleteFunc(b.notes, func(_ ends, x note) bool { return now.Sub(x.last) > lasts })
-	of := map[rfs.NodeID]*Finding{}
+	of := map[subject]*Finding{}
 	for at, x := range b.notes {
 		if x.last.Sub(x.first) < lasted || !counts(at.target) {
 			continue
 		}
-		f := cmp.Or(of[at.node], &Finding{Node: at.node})
+		f := cmp.Or(of[at.subject], &Finding{Node: at.node, Servers: at.servers})
+		f.Rail = max(f.Rail, x.Rail)
 		f.Targets, f.Hosts, f.Lasted = append(f.Targets, at.target), append(f.Hosts, at.host), max(f.Lasted, now.Sub(x.first))
-		if of[at.node] = f; x.Wait > f.Wait {
+		if of[at.subject] = f; x.Wait > f.Wait {
 			f.Wait, f.Usual = x.Wait, x.Usual
 		}
 	}

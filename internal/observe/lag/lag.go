@@ -43,6 +43,9 @@ type Report struct {
 	Target rfs.TargetID  `json:"target"`
 	Wait   time.Duration `json:"wait_ns"`
 	Usual  time.Duration `json:"usual_ns"` // the same for other targets; 0 if the client has used none
+
+	Rail   string `json:"rail,omitempty"`   // instead: the client avoids this rail to the target's node
+	Server string `json:"server,omitempty"` // the name of a storage node that reports in place of a client
 }
 
 func (r *Report) standsOut() bool { return r.Wait >= Factor*r.Usual }
@@ -66,7 +69,7 @@ func Compare(all []Sample) (out []Report) {
 		if usual == 0 { // a cluster may have only one node
 			usual = median(all, func(p *Sample) bool { return p.Target != s.Target })
 		}
-		if r := (Report{s.Target, s.Wait, usual}); usual > 0 && r.standsOut() || s.Wait >= longWait {
+		if r := (Report{Target: s.Target, Wait: s.Wait, Usual: usual}); usual > 0 && r.standsOut() || s.Wait >= longWait {
 			out = append(out, r)
 		}
 	}

@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -56,11 +57,11 @@ func newLaggards(t *term, r *Reach) *Laggards {
 	return &Laggards{term: t, reach: r, examined: map[rfs.NodeID]examination{}, aside: map[rfs.TargetID]string{}}
 }
 
-// Reported takes the encoded lag.Reports of a session.
+// Reported takes the encoded lag.Reports of a session, or with 0 of a storage daemon.
 func (lg *Laggards) Reported(encoded []byte, by rfs.SessionID) {
 	var reports []lag.Report
 	m, host := lg.State.Map(), lg.State.SessionName(by)
-	if host == "" || json.Unmarshal(encoded, &reports) != nil {
+	if json.Unmarshal(encoded, &reports) != nil {
 		return
 	}
 	if i := strings.LastIndexByte(host, ':'); i > 0 {
@@ -69,8 +70,8 @@ func (lg *Laggards) Reported(encoded []byte, by rfs.SessionID) {
 	lg.mu.Lock()
 	defer lg.mu.Unlock()
 	for _, r := range reports {
-		if t := m.Target(r.Target); t != nil {
-			lg.board.Add(host, t.Node, r, time.Now())
+		if t := m.Target(r.Target); t != nil && (host == "") != (r.Server == "") {
+			lg.board.Add(cmp.Or(host, r.Server), t.Node, r, time.Now())
 		}
 	}
 }
@@ -108,7 +109,7 @@ func (lg *Laggards) findings(lasted time.Duration) []lag.Finding {
 
 func (lg *Laggards) pass() rest {
 	for _, f := range lg.findings(examineAfter) {
-		if !f.Node.IsZero() && !time.Now().Before(lg.examinationOf(f.Node).next) {
+		if f.HoldsUpClients() && !time.Now().Before(lg.examinationOf(f.Node).next) {
 			lg.judge(&f)
 		}
 	}
@@ -219,7 +220,7 @@ func (lg *Laggards) readmit(id rfs.TargetID, node rfs.NodeID) {
 // Suspects reports whether a node's link may be sick, so that a replica there should not lead.
 func (lg *Laggards) Suspects(node rfs.NodeID) bool {
 	return len(targetsOn(lg.State.Map(), node, lg.isAsideForLink)) > 0 ||
-		slices.ContainsFunc(lg.findings(nameAfter), func(f lag.Finding) bool { return f.Node == node && !f.Busy })
+		slices.ContainsFunc(lg.findings(nameAfter), func(f lag.Finding) bool { return f.Node == node && f.HoldsUpClients() && !f.Busy })
 }
 
 func (lg *Laggards) isAsideForLink(id rfs.TargetID) bool {

@@ -95,17 +95,28 @@ func (ts *Targets) Watch(now time.Time) {
 func (ts *Targets) downLate(now time.Time) {
 	m := ts.State.Map()
 	var late []rfs.TargetID
+	lease := ts.TargetLease
+	if ts.missesMost(m) {
+		lease *= 2
+	}
 	ts.mu.Lock()
 	for i := range m.Targets {
 		id := m.Targets[i].ID
 		if p, known := ts.pulses[id]; !known {
 			ts.pulses[id] = pulse{seen: now}
-		} else if m.IsUp(id) && now.Sub(p.seen) > ts.TargetLease {
+		} else if m.IsUp(id) && now.Sub(p.seen) > lease {
 			late = append(late, id)
 		}
 	}
 	ts.mu.Unlock()
 	ts.Down(ts.ctx, "silent for a lease", late...)
+}
+
+// missesMost reports whether most storage nodes are silent. The fault is then probably this leader's, and a follower
+// that hears them will ask to lead. Their targets need no resync if it does so before they are down.
+func (ts *Targets) missesMost(m *placement.Map) bool {
+	silent := len(ts.overdue(m))
+	return silent >= enoughSay && 2*silent > storageNodes(m) && len(ts.State.Summary().Members.Members) > 1
 }
 
 func (ts *Targets) forgive(gap time.Duration) {

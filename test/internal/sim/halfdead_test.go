@@ -265,12 +265,12 @@ func TestASilentReaderHoldsUpNoJob(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		for _, d := range s.c.metas {
-			s.c.net.Cut("login", d.name, 4*time.Second)
+			s.c.net.Cut("login", d.name, sessionLease/2)
 		}
 		began := time.Now()
 		create("new")
 		_, err = s.c.admin.EndJob(s.ctx, "old", 0)
-		if s.must(err); time.Since(began) < time.Second || time.Since(began) >= 3500*time.Millisecond {
+		if s.must(err); time.Since(began) < sessionLease/4 || time.Since(began) >= sessionLease/2 {
 			s.Errorf("the commands take %v", time.Since(began))
 		}
 		other := s.c.metas[slices.IndexFunc(s.c.metas, func(d *daemon) bool { return d.name != w.leader() })]
@@ -278,5 +278,17 @@ func TestASilentReaderHoldsUpNoJob(t *testing.T) {
 		if time.Sleep(5 * time.Second); has("old") || !has("new") {
 			s.Error("the reader has the old names")
 		}
+	})
+}
+
+func TestABrokenPathBetweenServersIsNamed(t *testing.T) {
+	tellOfWard(t, func(w *ward) {
+		a, b := w.victim(0), w.victim(1)
+		w.c.net.Cut(a.name, b.name, time.Hour)
+		for _, d := range w.c.metas { // a has to compare its stripes afterwards
+			w.c.net.Cut(a.name, d.name, 2*targetLease)
+		}
+		time.Sleep(3 * targetLease)
+		w.named("servers_cut", a.name, b.name)
 	})
 }
