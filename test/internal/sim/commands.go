@@ -32,6 +32,10 @@ var commands = []mishap{
 	}},
 	{"target scrub", once(askForScrub)},
 	{"pool create", once(createPool)},
+	{"pool rm", once(removePool)},
+	{"meta lead", once(func(ctx context.Context, h *hunt, _ *daemon, rng *rand.Rand) error {
+		return h.admin.MoveLeader(ctx, oneOf(rng, h.metas...).node.Addr)
+	})},
 	{"meta group", once(changeGroups)},
 	{"client evict", once(evict)},
 	{"snapshot", once(toggleSnapshot)},
@@ -187,6 +191,17 @@ func createPool(ctx context.Context, h *hunt, _ *daemon, rng *rand.Rand) error {
 		return m.meta.(*session.Client).SetPool(ctx, h.crew.dir, id)
 	}
 	return errDied
+}
+
+// removePool takes a new pool back, while the programs may be making their first files in it.
+func removePool(ctx context.Context, h *hunt, d *daemon, rng *rand.Rand) error {
+	created := createPool(ctx, h, d, rng)
+	time.Sleep(millis(rng, 200))
+	m := h.crew.desks[0].current()
+	if m == nil {
+		return errDied
+	}
+	return errors.Join(created, m.meta.(*session.Client).SetPool(ctx, h.crew.dir, 0), h.admin.RemovePool(ctx, "more"))
 }
 
 func evict(ctx context.Context, h *hunt, _ *daemon, rng *rand.Rand) error {
