@@ -3,17 +3,41 @@ package sim
 import (
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/base/pause"
+	"rfs/internal/vfs"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/session"
 )
 
 func TestAFullClusterGetsTheSpaceOfSmallFilesBack(t *testing.T) {
+	for _, cutAt := range variants[int64](0, 1, 10, 25) {
+		t.Run(fmt.Sprint("power cut at sync ", cutAt), func(t *testing.T) { tellOfAFullCluster(t, cutAt) })
+	}
+}
+
+// cutPowerAtSync waits for so many syncs of the targets' disks, and cuts the power.
+func (s *story) cutPowerAtSync(n int64) {
+	var syncs atomic.Int64
+	due := make(chan struct{})
+	for _, d := range s.c.stores {
+		d.disk.OnOp(func(op vfs.Op, _ string) {
+			if op == vfs.OpSync && syncs.Add(1) == n {
+				close(due)
+			}
+		})
+	}
+	s.must(pause.Await(s.ctx, due))
+	s.powerCut()
+}
+
+func tellOfAFullCluster(t *testing.T, cutAt int64) {
 	tellSeed(t, 1, placement.Newest, func(s *story) {
 		const files, size = 240, 2000
 		a := s.actor("a")
@@ -25,6 +49,9 @@ func TestAFullClusterGetsTheSpaceOfSmallFilesBack(t *testing.T) {
 		}
 		for i := range files {
 			a.put(fmt.Sprint(i), letters(size+i))
+		}
+		for i := range files {
+			a.sync(fmt.Sprint(i))
 		}
 		bulk, err := s.c.admin.CreatePool(s.ctx, attr.PoolSpec{Name: "bulk", Scheme: placement.Scheme{K: 1, M: 1}, Slots: 1, Unit: 256 << 10})
 		s.must(errors.Join(err, a.m.meta.(*session.Client).SetPool(s.ctx, s.dir, bulk))) // two targets fill quickly
@@ -41,6 +68,10 @@ func TestAFullClusterGetsTheSpaceOfSmallFilesBack(t *testing.T) {
 		for i := 0; i < files; i += 3 {
 			_, err := a.Unlink(s.ctx, s.dir, fmt.Sprint(i))
 			s.must(err)
+		}
+		if cutAt > 0 {
+			s.cutPowerAtSync(cutAt)
+			time.Sleep(packRest + 10*time.Second)
 		}
 		if freed := full - used(); freed < files/3*size*3/2 { // so parity is freed, too
 			s.Errorf("%d bytes are freed", freed)
