@@ -8,8 +8,8 @@ import (
 )
 
 func TestCompare(t *testing.T) {
-	at := func(node byte, ms time.Duration, age int64) Sample {
-		return Sample{rfs.NewUUID(), rfs.NodeID{node}, ms * time.Millisecond, age}
+	at := func(node byte, ms, age int64) Sample {
+		return Sample{rfs.NewUUID(), rfs.NodeID{node}, time.Duration(ms) * time.Millisecond, age}
 	}
 	for name, x := range map[string]struct {
 		all                []Sample
