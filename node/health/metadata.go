@@ -165,7 +165,7 @@ func (p *Picture) followers(leader *attr.ReplicaStatus) (out []Problem) {
 			out = append(out, Problem{Severity: Warning, Name: "replica_down", Subject: r.Addr.Address,
 				Text:   fmt.Sprintf("metadata replica %s does not answer the leader", r.Addr.Address),
 				Remedy: "see whether rfsd runs there", Command: on(hostOf(r), "systemctl status rfsd")})
-		case x.Active && x.Refuses != "" && !asked:
+		case x.Active && x.Refuses != "" && (!asked || x.State == "StateStuck" && !p.showsFault(r)):
 			out = append(out, Problem{Severity: Warning, Name: "replica_fault", Subject: r.Addr.Address,
 				Text:   fmt.Sprintf("metadata replica %s takes no part: %s", r.Addr.Address, x.Refuses),
 				Remedy: "see what it says", Command: "rfs status"})

@@ -59,6 +59,7 @@ type peer struct {
 	endTransfer context.CancelFunc // of the last snapshot, or nil; it belongs to the loop
 	failing     atomic.Bool        // the last request has failed
 	run         atomic.Uint64      // of the replica that has last answered at addr
+	refused     atomic.Uint64      // the run of the last caller that is not there
 
 	mu        sync.Mutex
 	msgs      []*raftpb.Message

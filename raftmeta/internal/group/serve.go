@@ -17,12 +17,12 @@ import (
 // This file serves the requests of other replicas.
 
 // ServeRaft hands the messages of another replica to the loop. The reply carries the messages for that replica.
-func (g *Group) ServeRaft(ctx context.Context, _ transport.Request, b *metapb.RaftBatch) *metapb.Response {
+func (g *Group) ServeRaft(ctx context.Context, req transport.Request, b *metapb.RaftBatch) *metapb.Response {
 	if rep := g.admit(ctx, b.GetCluster(), b.GetFrom(), b.GetTo(), b.GetFromAddr()); rep != nil {
 		return rep
 	}
 	if p := g.peers.get(b.GetFrom()); p != nil {
-		if rep := g.refuseCopy(ctx, p, b.GetRun()); rep != nil {
+		if rep := g.refuseCopy(ctx, req, p, b.GetRun()); rep != nil {
 			return rep
 		}
 		p.heardVersion(b.GetVersion())
@@ -82,21 +82,6 @@ func (g *Group) admit(ctx context.Context, cluster []byte, from, to uint64, addr
 		g.hintPeer(from, attr.AddrFromPB(addr))
 	}
 	return nil
-}
-
-// refuseCopy returns a refusal unless the sender of a request is the process that answers at the member's address. A
-// copy of its host has the same id, and may advertise the same address. It would vote and acknowledge in the member's name.
-func (g *Group) refuseCopy(ctx context.Context, p *peer, run uint64) *metapb.Response {
-	if run == 0 || run == p.run.Load() {
-		return nil
-	}
-	if there, err := g.askStatus(ctx, p.addr); err == nil && there.GetRun() == run {
-		p.run.Store(run)
-		return nil
-	}
-	p.failing.Store(true) // it may have moved
-	return metapb.Refuse(wire.StatusPermission, "the sender does not answer at %s, where replica %d belongs: "+
-		"if it is a copy, stop it and empty its meta.dir", p.addr.Address, p.id)
 }
 
 // OtherCluster returns a refusal if a request names another cluster, else nil.
