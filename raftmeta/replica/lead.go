@@ -3,12 +3,14 @@ package replica
 import (
 	"context"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
 	"rfs"
 	"rfs/internal/grant"
 	"rfs/placement"
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/agreed"
 	"rfs/raftmeta/internal/keeper"
 	"rfs/raftmeta/internal/peering"
@@ -41,19 +43,20 @@ type lead struct {
 	clientVersions heardVersions[rfs.SessionID] // versions that clients understand
 	targetVersions heardVersions[rfs.TargetID]  // versions that the targets' daemons understand
 
-	synced  syncedReports
-	news    mapNews
-	loads   loads
-	flows   flows
-	history history
-	ways    ways
-	grants  grants
-	bars    bars
-	leases  leases
-	turns   turns
-	limiter limiter
-	readers jobReaders
-	heard   sync.Map // when each host last sent a request: *atomic.Int64, in ns since the leadership began
+	synced   syncedReports
+	news     mapNews
+	loads    loads
+	flows    flows
+	history  history
+	ways     ways
+	grants   grants
+	bars     bars
+	leases   leases
+	turns    turns
+	limiter  limiter
+	readers  jobReaders
+	founders []attr.Member // when the leadership began
+	heard    sync.Map      // when each host last sent a request: *atomic.Int64, in ns since the leadership began
 }
 
 // newLead begins the leadership. It runs in the group's loop, once the leader's own first entry has been applied.
@@ -85,6 +88,7 @@ func (r *Replica) newLead(term uint64) *lead {
 		Number: o.number, Term: term, State: r.st, Leader: l, Keeper: l.keeper, Now: l.clock.Now,
 		First: o.First, Transport: o.Transport, Arena: o.Arena, Log: r.log, Round: o.TargetLease / 24, SessionLease: o.SessionLease,
 	})
+	l.founders = slices.Clone(r.st.Summary().Members.Members)
 	r.group.Go(l.watchLeases)
 	r.group.Go(l.forgetContacts)
 	r.group.Go(l.watchHost)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"rfs"
 	"rfs/internal/simnet"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
@@ -131,5 +132,21 @@ func TestACopyOfAReplicaMakesNoMajority(t *testing.T) {
 		if c.Replicas[0].R.lead.Load() != nil || c.Replicas[1].R.lead.Load() != nil {
 			t.Error("the two have elected a leader")
 		}
+	})
+}
+
+func TestAClientLearnsOfAFollowerThatMoves(t *testing.T) {
+	simnet.Run(t, "by its heartbeats", func(t *testing.T) {
+		c := newSite(t, 3)
+		cl := c.client()
+		c.restart("r0 r1 r2", "r0 r1 c")
+		c.Eventually("leader", func() bool { return cl.MoveLeader(c.Ctx(), c.Addr("r0")) == nil })
+		c.Stop(2)
+		c.Replicas[2].Addr = c.Addr("c")
+		c.Start(2, false)
+		c.Eventually("the new address", func() bool {
+			_, _ = cl.Heartbeat(c.Ctx(), rfs.NodeID{1}, nil, 0)
+			return slices.ContainsFunc(cl.ClusterStatus(c.Ctx()), func(r attr.ReplicaStatus) bool { return r.Addr == c.Addr("c") })
+		})
 	})
 }

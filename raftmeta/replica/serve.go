@@ -310,7 +310,7 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, t *ticket, q *metapb.
 		rep := r.st.HeartbeatReply(op.Heartbeat, r.opts.TargetLease)
 		rep.Verdicts = verdicts
 		rep.Freeing = l.keeper.Trash.Freeing() || othersFreeing
-		return &metapb.Response{Heartbeat: rep}
+		return &metapb.Response{Heartbeat: rep, Replica: l.newcomer()}
 	case *metapb.Query_Statfs:
 		rep := r.st.StatfsWith(l.keeper.Targets.Spaces())
 		rep.Statfs.Inodes += l.peers.Inodes()
@@ -468,6 +468,9 @@ func (r *Replica) serveEvents(ctx context.Context, req transport.Request, m *met
 		return r.evictions.refuse(m.GetSession())
 	}
 	rep := &metapb.Response{Events: events, MapEpoch: uint32(epoch), Lease: int64(r.opts.SessionLease)}
+	if len(events) == 0 { // they may fill the answer
+		rep.Replica = l.newcomer()
+	}
 	rep.OwnersLimited, rep.PurgeAge = r.st.OwnersLimited(), r.st.PurgeAge()
 	rep.Limits, rep.LimitsStamp = l.limiter.partsOf(m)
 	l.addCalls(id, rep)

@@ -120,6 +120,7 @@ func (s *Service) Do(ctx context.Context, op wire.Op, req proto.Message, rep *me
 			said[p] = errors.New(cmp.Or(rep.GetDetail(), "unavailable"))
 			s.tryNext(p)
 		case err == nil:
+			s.learn(op, rep)
 			return metapb.Error(op, st, rep)
 		default:
 			if ctx.Err() != nil {
@@ -244,13 +245,26 @@ func (s *Service) follow(p *Peer, hint *metapb.Addr) bool {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	i := slices.IndexFunc(s.peers, func(q *Peer) bool { return attr.SameAddr(q.Addr, a) })
-	if i < 0 { // a replica that joined later
-		i = len(s.peers)
-		s.peers = append(s.peers, &Peer{Addr: a})
-	}
-	s.lead = i
+	s.lead = s.indexOf(a)
 	return true
+}
+
+// learn notes the new replica that the answer to a poll or a heartbeat may name.
+func (s *Service) learn(op wire.Op, rep *metapb.Response) {
+	if at := rep.GetReplica().GetAddr(); at != nil && op != wire.OpAdmin {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.indexOf(attr.AddrFromPB(at))
+	}
+}
+
+// indexOf finds a replica in peers, or adds one that has joined later. mu is held.
+func (s *Service) indexOf(a transport.Addr) int {
+	if i := slices.IndexFunc(s.peers, func(q *Peer) bool { return attr.SameAddr(q.Addr, a) }); i >= 0 {
+		return i
+	}
+	s.peers = append(s.peers, &Peer{Addr: a})
+	return len(s.peers) - 1
 }
 
 // Peers returns the replicas that the client knows of, or that a leader has named.
