@@ -27,7 +27,7 @@ const burst = 100 * time.Millisecond
 // askEvery is how often a waiting call looks whether others need what it holds (fair.Debtor).
 const askEvery = 50 * time.Millisecond
 
-// maxDebt is how far such calls may get ahead of a limit. Otherwise a program that only maps a file would have none.
+// maxDebt is how far ahead of a limit such calls still count. Otherwise the next write could wait for hours.
 const maxDebt = time.Minute
 
 // Limits are the limits of one client. The zero value has none. Its methods may be called from any goroutine.
@@ -134,7 +134,7 @@ func (l *Limits) Await(ctx context.Context, k fair.Key, file rfs.InodeID, n int,
 		}
 	}
 	err := l.await(ctx, tickets, file, patience)
-	if err != nil {
+	if err != nil || timeLeft(tickets, time.Now()) > maxDebt && fair.MayOwe(ctx) {
 		for i := range tickets {
 			tickets[i].refund(float64(n))
 		}
@@ -175,7 +175,7 @@ func (l *Limits) await(ctx context.Context, tickets []ticket, file rfs.InodeID, 
 	}()
 	for now := began; err == nil; now = time.Now() {
 		wait := min(timeLeft(queued, now), patience-now.Sub(began))
-		if wait <= 0 || slices.Contains(l.exempt, file) || wait <= maxDebt && fair.MayOwe(ctx) {
+		if wait <= 0 || slices.Contains(l.exempt, file) || fair.MayOwe(ctx) {
 			return nil
 		}
 		wait = min(wait, askEvery)
