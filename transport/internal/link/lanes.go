@@ -21,7 +21,7 @@ import (
 const (
 	// A call is slow from slowCall on, if it takes slowFactor times as long as the recent ones on another rail.
 	slowCall, slowFactor = 250 * time.Millisecond, 10
-	// A rail is avoided after slowRow such calls, or fewer that last slowSum together.
+	// A rail is avoided after slowRow such calls, or at least two that last slowSum together.
 	slowRow, slowSum = 4, 2 * time.Second
 	// The pauses between trials. A rail is reported from namedPause on.
 	firstPause, namedPause, lastPause = time.Second, 4 * time.Second, time.Minute
@@ -45,6 +45,7 @@ type lane struct {
 	sum     time.Duration // of these
 	pause   time.Duration // before the next trial
 	trial   time.Time
+	used    time.Time // when worst was last set
 }
 
 func (x *lane) isAvoided() bool { return x != nil && x.avoided.Load() }
@@ -133,19 +134,21 @@ func (c *Conn) judge(x *lane, took time.Duration, moved bool) {
 	}
 	c.lanes.mu.Lock()
 	defer c.lanes.mu.Unlock()
-	if x.worst = max(took, x.worst/2); took >= slowCall {
+	if x.worst, x.used = max(took, x.worst/2), time.Now(); took >= slowCall {
 		x.row, x.sum = x.row+1, x.sum+took
 		return
 	}
-	others := slices.ContainsFunc(c.lanes.all, func(y *lane) bool { return !y.avoided.Load() && took > slowFactor*y.worst })
-	if x.avoided.Load() && others { // one call on an idle rail is quicker than the many that have queued there
+	isQuicker := func(y *lane) bool {
+		return !y.avoided.Load() && took > slowFactor*y.worst && x.used.Sub(y.used) < lastPause
+	}
+	if x.avoided.Load() && slices.ContainsFunc(c.lanes.all, isQuicker) { // a trial meets no queue, so it may beat slowCall
 		return
 	}
 	if x.row, x.sum = 0, 0; x.avoided.Swap(false) {
 		c.t.slowRails.Delete(x)
 	}
 	for _, y := range c.lanes.all {
-		if (y.row >= slowRow || y.sum >= slowSum) && y.sum/time.Duration(y.row) >= slowFactor*x.worst && !y.avoided.Swap(true) {
+		if (y.row >= slowRow || y.row > 1 && y.sum >= slowSum) && y.sum/time.Duration(y.row) >= slowFactor*x.worst && !y.avoided.Swap(true) {
 			y.pause = firstPause
 			c.evacuate(y)
 		}
