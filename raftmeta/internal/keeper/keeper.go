@@ -81,6 +81,7 @@ func New(ctx context.Context, cfg Config) *Keeper {
 	k := &Keeper{term: t, Targets: newTargets(t), Moves: &Moves{term: t}}
 	k.Reach = newReach(t, k.Targets)
 	k.Laggards, k.Queues = newLaggards(t, k.Reach), &k.Reach.queues
+	k.Targets.onLate = k.Laggards.fellSilent
 	k.Sizes = &Sizes{term: t, targets: k.Targets, awaited: map[rfs.InodeID]time.Time{}}
 	k.Trash = &Trash{term: t, targets: k.Targets}
 	age, drain := &ager{term: t}, &drainer{term: t}

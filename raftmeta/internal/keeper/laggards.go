@@ -32,7 +32,7 @@ type Laggards struct {
 	mu       sync.Mutex
 	board    lag.Board
 	examined map[rfs.NodeID]examination
-	aside    map[rfs.TargetID]string // with the reason, which contains badLink or badDisk
+	aside    map[rfs.TargetID]string // with the reason
 }
 
 // An examination is what the leader last found out about a node.
@@ -42,6 +42,16 @@ type examination struct {
 	review   time.Time // of those that are set aside
 	sitsOut  time.Duration
 	returned time.Time
+	falls    []time.Time // flaps.go
+}
+
+// sitOut plans the review of targets that are set aside now.
+func (x *examination) sitOut(lease time.Duration) {
+	if time.Since(x.returned) > longestBar*lease {
+		x.sitsOut = 0
+	}
+	x.sitsOut = min(max(2*x.sitsOut, firstBar*lease), longestBar*lease)
+	x.review = time.Now().Add(x.sitsOut)
 }
 
 const (
@@ -138,11 +148,7 @@ func (lg *Laggards) judge(f *lag.Finding) {
 	x := lg.examined[f.Node]
 	// A lasting finding costs ever fewer probes.
 	if x.why, x.next = why, began.Add(min(max(examineEvery, f.Lasted/2), 5*time.Minute)); spared {
-		if time.Since(x.returned) > longestBar*lg.TargetLease {
-			x.sitsOut = 0
-		}
-		x.sitsOut = min(max(2*x.sitsOut, firstBar*lg.TargetLease), longestBar*lg.TargetLease)
-		x.review = time.Now().Add(x.sitsOut)
+		x.sitOut(lg.TargetLease)
 		why = fmt.Sprintf("%s, because %s: %s waited %v for it", lag.SetAside, why, f.Hosts[0], f.Wait.Round(time.Millisecond))
 		for _, id := range sick {
 			lg.aside[id] = why
@@ -197,7 +203,12 @@ func (lg *Laggards) review(m *placement.Map, node rfs.NodeID) {
 	}
 	lg.mu.Lock()
 	defer lg.mu.Unlock()
-	lg.examined[node] = x
+	now := lg.examined[node] // it may have fallen silent during the probes
+	if time.Now().Before(now.review) {
+		return
+	}
+	now.review = x.review
+	lg.examined[node] = now
 	for _, id := range well {
 		lg.readmit(id, node)
 	}

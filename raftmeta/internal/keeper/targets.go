@@ -19,6 +19,7 @@ type Targets struct {
 	spaced  time.Time // when Watch last stored the space of targets
 	refined time.Time // when it last stored small changes too
 	tenures tenures
+	onLate  func(*placement.Map, []rfs.TargetID) // Laggards.fellSilent
 
 	mu     sync.Mutex
 	pulses map[rfs.TargetID]pulse
@@ -109,6 +110,7 @@ func (ts *Targets) downLate(now time.Time) {
 		}
 	}
 	ts.mu.Unlock()
+	ts.onLate(m, late)
 	ts.Down(ts.ctx, "silent for a lease", late...)
 }
 

@@ -292,3 +292,20 @@ func TestABrokenPathBetweenServersIsNamed(t *testing.T) {
 		w.named("servers_cut", a.name, b.name)
 	})
 }
+
+func TestAFlappingServerIsSetAside(t *testing.T) {
+	tell(t, func(s *story) {
+		w := &ward{story: s}
+		d := w.victim(0)
+		for range 3 {
+			w.wantUp(targets)
+			for _, meta := range s.c.metas {
+				s.c.net.Cut(d.name, meta.name, 3*targetLease/2)
+			}
+			time.Sleep(4 * targetLease)
+		}
+		w.named(d.name, "keeps falling silent")
+		time.Sleep(10 * targetLease)
+		w.wantUp(targets)
+	})
+}
