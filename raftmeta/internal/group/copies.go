@@ -34,9 +34,10 @@ func (g *Group) refuseCopy(ctx context.Context, req transport.Request, p *peer, 
 	return nil
 }
 
-// isSameHost reports whether a transport.Peer.Addr has the IP address of a HOST:PORT. Loopback proves nothing.
+// isSameHost reports whether a transport.Peer.Addr, "NAME (IP:PORT)", has the IP address of a HOST:PORT.
+// Loopback proves nothing.
 func isSameHost(ctx context.Context, from, member string) bool {
-	source, err := netip.ParseAddrPort(from[strings.LastIndexByte(from, '/')+1:])
+	source, err := netip.ParseAddrPort(strings.TrimSuffix(from[strings.LastIndexByte(from, '(')+1:], ")"))
 	if err != nil || source.Addr().IsLoopback() {
 		return false
 	}

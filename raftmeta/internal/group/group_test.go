@@ -51,7 +51,7 @@ func (m *member) ServeRPC(ctx context.Context, req transport.Request) {
 	case op == wire.OpSnapshot:
 		rep = m.ServeSnapshot(ctx, req)
 	case metapb.Receive(ctx, req, m.cfg.Arena, batch) == nil:
-		rep = m.ServeRaft(ctx, nil, batch)
+		rep = m.ServeRaft(ctx, req, batch)
 	default:
 		rep = metapb.Refused(wire.StatusBadRequest)
 	}
