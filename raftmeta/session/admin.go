@@ -210,10 +210,18 @@ func (c *Client) MoveLeader(ctx context.Context, to transport.Addr) error {
 // ClusterStatus returns the status of every known replica, including those that the client has learned of from a
 // leader. Err is set for a replica that does not answer within 2 s.
 func (c *Client) ClusterStatus(ctx context.Context) (out []attr.ReplicaStatus) {
+	var members []attr.Member
+	learned := map[transport.Addr]bool{}
 	for _, p := range c.service.Peers() {
-		out = append(out, c.replicaStatus(ctx, p))
+		r := c.replicaStatus(ctx, p)
+		if out, learned[p.Addr] = append(out, r), p.Learned; r.Role == "leader" {
+			members = r.Members
+		}
 	}
-	return out
+	return slices.DeleteFunc(out, func(r attr.ReplicaStatus) bool { // it has moved, or is removed
+		return r.Err != nil && learned[r.Addr] && members != nil &&
+			!slices.ContainsFunc(members, func(m attr.Member) bool { return attr.SameAddr(m.Addr, r.Addr) })
+	})
 }
 
 func (c *Client) replicaStatus(ctx context.Context, p *remote.Peer) attr.ReplicaStatus {

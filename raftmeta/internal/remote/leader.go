@@ -42,8 +42,9 @@ const MaxLockWaits = 192
 
 // A Peer is a replica as a client sees it.
 type Peer struct {
-	Addr transport.Addr
-	line transport.Line
+	Addr    transport.Addr
+	Learned bool // it is not in the configuration
+	line    transport.Line
 }
 
 // Close closes the connection to the replica.
@@ -263,7 +264,7 @@ func (s *Service) indexOf(a transport.Addr) int {
 	if i := slices.IndexFunc(s.peers, func(q *Peer) bool { return attr.SameAddr(q.Addr, a) }); i >= 0 {
 		return i
 	}
-	s.peers = append(s.peers, &Peer{Addr: a})
+	s.peers = append(s.peers, &Peer{Addr: a, Learned: true})
 	return len(s.peers) - 1
 }
 
