@@ -106,9 +106,10 @@ type Group struct {
 	calls     chan func()
 	loopState
 
-	// Each request holds inUse for reading, so that the store stays open until all requests have ended.
-	inUse  sync.RWMutex
-	closed bool
+	// The store stays open until all requests have ended.
+	requests        sync.WaitGroup
+	closeMu         sync.RWMutex
+	closing, closed bool
 
 	ctx  context.Context
 	stop context.CancelFunc
@@ -290,16 +291,16 @@ func (g *Group) Go(f func()) { g.wg.Go(f) }
 // Enter keeps the store open until Leave. It reports false if the store is closed; the caller then does not call
 // Leave.
 func (g *Group) Enter() bool {
-	g.inUse.RLock()
-	if g.closed {
-		g.inUse.RUnlock()
-		return false
+	g.closeMu.RLock()
+	defer g.closeMu.RUnlock()
+	if !g.closing {
+		g.requests.Add(1)
 	}
-	return true
+	return !g.closing
 }
 
 // Leave releases the store after a successful Enter.
-func (g *Group) Leave() { g.inUse.RUnlock() }
+func (g *Group) Leave() { g.requests.Done() }
 
 // Done is closed when the replica has stopped, by Close or because its disk failed: see Err.
 func (g *Group) Done() <-chan struct{} { return g.done }
@@ -326,8 +327,12 @@ func (g *Group) Close() error {
 
 func (g *Group) close() error {
 	g.wg.Wait()
-	g.inUse.Lock()
-	defer g.inUse.Unlock()
+	g.closeMu.Lock()
+	g.closing = true
+	g.closeMu.Unlock()
+	g.requests.Wait() // not under a lock, which would stop a test's clock while a request asks another replica
+	g.closeMu.Lock()
+	defer g.closeMu.Unlock()
 	if g.closed {
 		return g.err
 	}
