@@ -144,6 +144,7 @@ func (lg *Laggards) judge(f *lag.Finding) {
 		return // the lease decides about a dead one
 	}
 	spared := len(sick) > 0 && canSpare(lg.State.Map(), sick...)
+	lg.Log.Info("slow targets examined", "targets", f.Targets, "work", int(lg.reach.queues.pace(f.Targets...)), "found", why)
 	lg.mu.Lock()
 	x := lg.examined[f.Node]
 	// A lasting finding costs ever fewer probes.
@@ -175,12 +176,12 @@ func (lg *Laggards) examine(m *placement.Map, f *lag.Finding) (sick []rfs.Target
 	if f.Busy || f.Usual == 0 || took == linkTimeout {
 		return nil, ""
 	}
-	sick = lg.slowDisks(m, slices.DeleteFunc(slices.Clone(f.Targets), isWorking))
+	sick = lg.slowDisks(m, slices.DeleteFunc(slices.Clone(f.Targets), isWorking), false)
 	peer := slices.IndexFunc(m.Targets, func(t placement.Target) bool { return m.IsUp(t.ID) && !slices.Contains(f.Targets, t.ID) })
-	if len(sick) == 0 || peer < 0 || lg.hasSlowDisk(m, m.Targets[peer].ID) {
+	if len(sick) == 0 || peer < 0 || lg.hasSlowDisk(m, m.Targets[peer].ID, false) {
 		return nil, ""
 	}
-	if sick = lg.slowDisks(m, sick); len(sick) == 0 { // the first probe has also flushed older writes
+	if sick = lg.slowDisks(m, sick, true); len(sick) == 0 { // the first probe has also flushed older writes
 		return nil, ""
 	}
 	return sick, badDisk
@@ -197,7 +198,7 @@ func (lg *Laggards) review(m *placement.Map, node rfs.NodeID) {
 		x.review = time.Now().Add(firstBar / 2 * lg.TargetLease)
 		sick := slices.Clone(well)
 		if !slices.ContainsFunc(well, lg.isAsideForLink) || lg.hasMendedLink(m, well) {
-			sick = lg.slowDisks(m, sick)
+			sick = lg.slowDisks(m, sick, false)
 		}
 		well = slices.DeleteFunc(well, func(id rfs.TargetID) bool { return slices.Contains(sick, id) })
 	}
@@ -239,9 +240,9 @@ func (lg *Laggards) isAsideForLink(id rfs.TargetID) bool {
 }
 
 // slowDisks probes the disks of some targets, and deletes those from the list that pass.
-func (lg *Laggards) slowDisks(m *placement.Map, ids []rfs.TargetID) []rfs.TargetID {
+func (lg *Laggards) slowDisks(m *placement.Map, ids []rfs.TargetID, again bool) []rfs.TargetID {
 	_ = parallel.For(len(ids), eachParallel, func(i int) error {
-		if !lg.hasSlowDisk(m, ids[i]) {
+		if !lg.hasSlowDisk(m, ids[i], again) {
 			ids[i] = rfs.TargetID{}
 		}
 		return nil

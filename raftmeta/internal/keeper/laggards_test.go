@@ -26,6 +26,7 @@ type probedConn struct {
 	transport.Conn
 	suspect     rfs.TargetID
 	own, others probeTimes
+	busyUntil   time.Time // of the suspect's disk
 }
 
 func (*probedConn) Close() error          { return nil }
@@ -36,6 +37,12 @@ func (c *probedConn) Call(ctx context.Context, _ wire.Op, hdr []byte, _, _ trans
 	took := c.others
 	if to.Target == c.suspect {
 		took = c.own
+	}
+	if to.Flags&wire.FlagDisk != 0 && took.disk > callTime {
+		if time.Now().Before(c.busyUntil) {
+			return transport.Reply{Status: wire.StatusUnavailable}, nil
+		}
+		c.busyUntil, took.link = time.Now().Add(took.disk), took.disk
 	}
 	if pause.For(ctx, took.link); err == nil {
 		err = ctx.Err()
@@ -53,6 +60,7 @@ func TestWhichLaggardIsSetAside(t *testing.T) {
 		degraded, aside bool
 	}{
 		"a slow disk":             {slowDisk, well, 5, false, true},
+		"a crawling disk":         {probeTimes{ms, 8 * time.Second}, well, 1, false, true},
 		"a slow link":             {slowLink, well, 5, false, true},
 		"a busy disk":             {slowDisk, well, 100, false, false},
 		"a busy link":             {slowLink, well, 2000, false, false},

@@ -78,10 +78,11 @@ func (t *term) timeLink(m *placement.Map, id rfs.TargetID) time.Duration {
 	return time.Since(began)
 }
 
-func (t *term) hasSlowDisk(m *placement.Map, id rfs.TargetID) bool {
+// hasSlowDisk probes a disk. again says that it has just been slow, and may refuse because that probe still runs.
+func (t *term) hasSlowDisk(m *placement.Map, id rfs.TargetID, again bool) bool {
 	b, err := t.call(m, id, wire.OpProbe, wire.AppendCommon(nil, &wire.Common{Target: id, Flags: wire.FlagDisk}))
 	if err != nil {
-		return errors.Is(err, context.DeadlineExceeded)
+		return errors.Is(err, context.DeadlineExceeded) || again && errors.Is(err, rfs.ErrUnavailable)
 	}
 	rep, err := wire.DecodeProbeReply(b)
 	return err == nil && rep.Write+rep.Read >= time.Duration(rep.Bytes>>20)*slowMiB
