@@ -2,6 +2,7 @@ package keeper
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -97,7 +98,7 @@ func (ts *Targets) downLate(now time.Time) {
 	m := ts.State.Map()
 	var late []rfs.TargetID
 	lease := ts.TargetLease
-	if ts.missesMost(m) {
+	if ts.missesTooMany(m) {
 		lease *= 2
 	}
 	ts.mu.Lock()
@@ -114,11 +115,11 @@ func (ts *Targets) downLate(now time.Time) {
 	ts.Down(ts.ctx, "silent for a lease", late...)
 }
 
-// missesMost reports whether most storage nodes are silent. The fault is then probably this leader's, and a follower
-// that hears them will ask to lead. Their targets need no resync if it does so before they are down.
-func (ts *Targets) missesMost(m *placement.Map) bool {
-	silent := len(ts.overdue(m))
-	return silent >= enoughSay && 2*silent > storageNodes(m) && len(ts.State.Summary().Members.Members) > 1
+// missesTooMany reports whether so many nodes are silent that writes would not go on without them. The fault may then
+// be this leader's, and a follower that hears them will ask to lead. They need no resync if it does so before they are down.
+func (ts *Targets) missesTooMany(m *placement.Map) bool {
+	silent := slices.Collect(maps.Values(ts.overdue(m)))
+	return len(silent) >= enoughSay && len(ts.State.Summary().Members.Members) > 1 && !membersSuffice(m, slices.Concat(silent...))
 }
 
 func (ts *Targets) forgive(gap time.Duration) {
