@@ -36,6 +36,7 @@ const (
 	contactLasts = 20 * time.Second
 	// A replica gives way once in handOverEvery. That doubles each time up to a day, and attempts are tryEvery apart.
 	handOverEvery, tryEvery = 10 * time.Minute, 15 * time.Second
+	giveWayTries            = 3
 	// keepLead is how long a replica that has asked for the leadership keeps it from the one that its group prefers.
 	keepLead = time.Hour
 )
@@ -202,8 +203,7 @@ func (r *Replica) serveTransfer(ctx context.Context, op *metapb.Transfer) *metap
 			return metapb.Refused(wire.StatusWouldBlock)
 		}
 	}
-	r.group.HandOver(members[i].Addr)
-	if !l.ended() {
+	if !l.giveWay(members[i].Addr) {
 		return metapb.Refuse(wire.StatusUnavailable, "replica %d has no vote yet, or is behind: see `rfs meta members`", op.GetId())
 	}
 	if h := &r.handover; missed != "" {
@@ -213,6 +213,22 @@ func (r *Replica) serveTransfer(ctx context.Context, op *metapb.Transfer) *metap
 		h.gaveWay, h.gaveFor, h.stranded = time.Now(), missed, nil
 	}
 	return &metapb.Response{}
+}
+
+// giveWay hands the leadership over, and reports whether it has. A sick link can make that take several attempts.
+func (l *lead) giveWay(to transport.Addr) bool {
+	for range giveWayTries {
+		if l.r.group.HandOver(to); l.ended() {
+			return true
+		}
+	}
+	h := &l.r.handover
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if time.Since(h.tried) < tryEvery {
+		h.hold = 0
+	}
+	return false
 }
 
 // judgeStranded notes which of the named hosts really miss this leader. It returns them if it should hand over.

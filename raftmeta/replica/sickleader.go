@@ -51,9 +51,9 @@ func (l *lead) watchHost() {
 		h.mu.Lock()
 		may := i >= 0 && h.mayTry(time.Now(), false)
 		h.mu.Unlock()
-		if may {
+		if may && l.giveWay(members[i].Addr) {
 			r.log.Warn("the leadership is handed over, because this host's disk or link is slow", "to", members[i].ID)
-			r.askReplica(r.group.Context(), members[i].Addr, transferOf(&metapb.Transfer{}))
+			r.askReplica(r.group.Context(), members[i].Addr, transferOf(&metapb.Transfer{})) // so that it keeps leading
 		}
 	}
 }
