@@ -114,7 +114,7 @@ func (p *Picture) mend(x *Problem, r *attr.ReplicaStatus, f attr.Fault) {
 	case attr.FaultUnreachable:
 		x.Remedy, x.Stops = "repair the network between them, choose a leader with `rfs meta lead`, or drain these hosts", false
 	case attr.FaultGaveWay:
-		x.Severity, x.Remedy, x.Stops = Info, "check the network between them", false
+		x.Severity, x.Remedy, x.Stops = Info, "check the links and disks of these hosts", false
 	case attr.FaultSpace:
 		x.Remedy, x.Command = "see what fills the disk", on(hostOf(r), "df -h")
 	}

@@ -197,38 +197,39 @@ func (r *Replica) serveTransfer(ctx context.Context, op *metapb.Transfer) *metap
 	if i < 0 {
 		return metapb.Refuse(wire.StatusNotFound, "replica %d is no member", op.GetId())
 	}
-	var missed string
+	var why string
 	if len(op.GetStranded()) > 0 {
-		if missed = l.judgeStranded(op, members[i].Addr); missed == "" {
+		missed := l.judgeStranded(op, members[i].Addr)
+		if missed == "" {
 			return metapb.Refused(wire.StatusWouldBlock)
 		}
+		why = missed + " could not reach it"
 	}
-	if !l.giveWay(members[i].Addr) {
+	if !l.giveWay(members[i], why) {
 		return metapb.Refuse(wire.StatusUnavailable, "replica %d has no vote yet, or is behind: see `rfs meta members`", op.GetId())
-	}
-	if h := &r.handover; missed != "" {
-		r.log.Warn("the leadership is handed over, because hosts do not reach this replica", "hosts", missed, "to", op.GetId())
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		h.gaveWay, h.gaveFor, h.stranded = time.Now(), missed, nil
 	}
 	return &metapb.Response{}
 }
 
-// giveWay hands the leadership over, and reports whether it has. A sick link can make that take several attempts.
-func (l *lead) giveWay(to transport.Addr) bool {
-	for range giveWayTries {
-		if l.r.group.HandOver(to); l.ended() {
-			return true
-		}
+// giveWay hands the leadership over, and reports whether it has. why is for the status, and empty for an admin's wish.
+// An attempt fails on a sick link, or just after Raft has reset its list of active followers.
+func (l *lead) giveWay(to attr.Member, why string) bool {
+	for i := 0; i < giveWayTries && !l.ended(); i++ {
+		l.r.group.HandOver(to.Addr)
+		pause.For(l.ctx, 2*l.r.opts.Tick)
 	}
-	h := &l.r.handover
+	h, gave := &l.r.handover, l.ended()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if time.Since(h.tried) < tryEvery {
+	switch {
+	case why == "":
+	case gave:
+		l.r.log.Warn("the leadership is handed over", "why", why, "to", to.ID)
+		h.gaveWay, h.gaveFor, h.stranded = time.Now(), why, nil
+	default:
 		h.hold = 0
 	}
-	return false
+	return gave
 }
 
 // judgeStranded notes which of the named hosts really miss this leader. It returns them if it should hand over.
@@ -304,7 +305,7 @@ func (h *handover) describe(to *metapb.ReplicaStatus) {
 	if names := h.nameStranded(time.Now()); names != "" && to.GetRole() == "leader" {
 		group.AddFault(to, attr.FaultUnreachable, "it leads, and "+names+" cannot reach it")
 	} else if time.Since(h.gaveWay) < handOverEvery {
-		group.AddFault(to, attr.FaultGaveWay, "it has handed the leadership over, because "+h.gaveFor+" could not reach it")
+		group.AddFault(to, attr.FaultGaveWay, "it has handed the leadership over, because "+h.gaveFor)
 	}
 }
 

@@ -51,8 +51,11 @@ func (l *lead) watchHost() {
 		h.mu.Lock()
 		may := i >= 0 && h.mayTry(time.Now(), false)
 		h.mu.Unlock()
-		if may && l.giveWay(members[i].Addr) {
-			r.log.Warn("the leadership is handed over, because this host's disk or link is slow", "to", members[i].ID)
+		why := "its disk is slow"
+		if suspect {
+			why = "clients waited for its host"
+		}
+		if may && l.giveWay(members[i], why) {
 			r.askReplica(r.group.Context(), members[i].Addr, transferOf(&metapb.Transfer{})) // so that it keeps leading
 		}
 	}
