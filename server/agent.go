@@ -9,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/internal/base/pause"
+	"rfs/internal/observe/lag"
 	"rfs/internal/tenure"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -55,7 +56,7 @@ func (s *Server) Start(ctx context.Context) error {
 		return err
 	}
 	s.wg.Go(s.heartbeats)
-	if to, ok := s.opts.Meta.(lagReporter); ok {
+	if to, ok := s.opts.Meta.(lag.Leader); ok {
 		s.wg.Go(func() { s.watchPaths(to) })
 	}
 	for _, t := range s.targets {

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"encoding/json"
 	"sync"
 	"time"
 
@@ -13,11 +12,6 @@ import (
 
 // A server that misses another cannot rebuild or fold the stripes that they share. The metadata leader may hear from
 // both, so the server tells it.
-
-// A lagReporter is a Meta that takes the reports of package lag.
-type lagReporter interface {
-	ReportLags(ctx context.Context, reports []byte) error
-}
 
 // paths has the nodes to which a call has failed.
 type paths struct {
@@ -42,14 +36,9 @@ func (ps *paths) miss(node rfs.NodeID, target rfs.TargetID) {
 }
 
 // watchPaths tries the missed nodes in each round, and reports them until they answer or are down.
-func (s *Server) watchPaths(to lagReporter) {
+func (s *Server) watchPaths(to lag.Leader) {
 	for pause.For(s.ctx, lag.Round/2) {
-		if all := s.tryMissed(); len(all) > 0 {
-			ctx, cancel := context.WithTimeout(s.ctx, lag.Round)
-			b, _ := json.Marshal(all) // it cannot fail
-			_ = to.ReportLags(ctx, b) // the next round repeats them
-			cancel()
-		}
+		lag.Send(s.ctx, to, lag.Round, s.tryMissed())
 	}
 }
 

@@ -15,7 +15,6 @@ import (
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/group"
-	"rfs/raftmeta/internal/route"
 	"rfs/raftmeta/metapb"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -163,16 +162,10 @@ func transferOf(op *metapb.Transfer) *metapb.AdminRequest {
 func (r *Replica) askReplica(ctx context.Context, at transport.Addr, req *metapb.AdminRequest) *metapb.Response {
 	ctx, cancel := context.WithTimeout(ctx, contactLasts/4)
 	defer cancel()
-	conn, err := r.opts.Transport.Dial(ctx, at)
-	st, rep := wire.StatusOK, new(metapb.Response)
-	if err == nil {
-		defer conn.Close()
-		st, err = metapb.Exchange(ctx, route.To(conn, r.opts.number), r.opts.Arena, wire.OpAdmin, req, rep, 0)
-	}
+	rep, err := r.group.Ask(ctx, at, req)
 	if err != nil {
 		return metapb.Refuse(wire.StatusUnavailable, "%v", err)
 	}
-	rep.Status = uint32(st)
 	return rep
 }
 

@@ -34,8 +34,8 @@ func (c *Client) used(ctx context.Context, err error) error {
 
 // NoteUse orders the later changes of a context's user behind those in a file's group. It is meant for rfs's own client.
 func (c *Client) NoteUse(ctx context.Context, ino rfs.InodeID) {
-	if c = c.For(ino); c.number != 0 && fair.Of(ctx).User != 0 {
-		c.backlog.NoteDependent(fair.Of(ctx))
+	if fair.Of(ctx).User != 0 {
+		_ = c.For(ino).used(ctx, nil)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/internal/grant"
 	"rfs/raftmeta/metapb"
 )
 
@@ -55,6 +56,5 @@ func (s groupView) JobsDir() (dir rfs.InodeID, change uint64) {
 func (s groupView) IsOnlyRead(dir rfs.InodeID) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	o := s.grants.holder(0, dir)
-	return o == nil || o.writers == 0
+	return !s.grants.conflicts(0, dir, grant.Read)
 }

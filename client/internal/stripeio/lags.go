@@ -1,8 +1,6 @@
 package stripeio
 
 import (
-	"context"
-	"encoding/json"
 	"time"
 
 	"rfs/internal/base/pause"
@@ -10,11 +8,6 @@ import (
 	"rfs/transport"
 	"rfs/transport/wire"
 )
-
-// A lagReporter is a Maps that takes the reports of package lag.
-type lagReporter interface {
-	ReportLags(ctx context.Context, reports []byte) error
-}
 
 // A target has a pace for each size class of READs, and these. Other requests may wait for a third party.
 const (
@@ -35,7 +28,7 @@ func (s *target) paceOf(op wire.Op) *pace {
 }
 
 // reportLags tells the metadata leader in each round which targets are slow, if any are.
-func (ts *Targets) reportLags(to lagReporter) {
+func (ts *Targets) reportLags(to lag.Leader) {
 	var samples []lag.Sample
 	for pause.For(ts.work.Ctx, lag.Round) {
 		ts.reportSilent()
@@ -44,14 +37,7 @@ func (ts *Targets) reportLags(to lagReporter) {
 			samples = ts.appendSamples(samples[:0], kind)
 			all = append(all, lag.Compare(samples)...)
 		}
-		if len(all) == 0 {
-			continue
-		}
-		ctx, cancel := context.WithTimeout(ts.work.Ctx, ts.cfg.CallTimeout)
-		if b, err := json.Marshal(all); err == nil {
-			_ = to.ReportLags(ctx, b) // the next round repeats them
-		}
-		cancel()
+		lag.Send(ts.work.Ctx, to, ts.cfg.CallTimeout, all)
 	}
 }
 

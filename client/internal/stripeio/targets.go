@@ -17,6 +17,7 @@ import (
 	"rfs/client/internal/work"
 	"rfs/internal/base/fair"
 	"rfs/internal/base/hlc"
+	"rfs/internal/observe/lag"
 	"rfs/internal/observe/metrics"
 	"rfs/internal/observe/trace"
 	"rfs/placement"
@@ -127,7 +128,7 @@ func (ts *Targets) SetSession(id rfs.SessionID) { ts.session.Store(uint32(id)) }
 func (ts *Targets) Start() {
 	ts.askSpace()
 	ts.work.Go(ts.commits.run)
-	if to, ok := ts.cfg.Maps.(lagReporter); ok {
+	if to, ok := ts.cfg.Maps.(lag.Leader); ok {
 		ts.work.Go(func() { ts.reportLags(to) })
 	}
 }

@@ -1,4 +1,4 @@
-// Package lag finds the links and disks that work, but too slowly. It has no clock and no goroutine.
+// Package lag finds the links and disks that work, but too slowly. Its decisions use no clock and no goroutine.
 //
 //	a client                 the metadata leader
 //	Samples --Compare--> Reports --> Board --> Findings --> rfs status

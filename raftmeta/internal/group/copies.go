@@ -41,6 +41,8 @@ func isSameHost(ctx context.Context, from, member string) bool {
 	if err != nil || source.Addr().IsLoopback() {
 		return false
 	}
+	ctx, cancel := context.WithTimeout(ctx, joinTime) // a name server that hangs must leave time to ask the member
+	defer cancel()
 	host, _, _ := net.SplitHostPort(member)
 	all, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", host) // an error leaves none
 	return slices.ContainsFunc(all, func(a netip.Addr) bool { return a.Unmap() == source.Addr().Unmap() })

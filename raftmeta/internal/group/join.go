@@ -69,17 +69,24 @@ func (g *Group) lostStore(id uint64, a transport.Addr) string {
 func (g *Group) askStatus(ctx context.Context, addr transport.Addr) (*metapb.ReplicaStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTime)
 	defer cancel()
+	rep, err := g.Ask(ctx, addr, &metapb.AdminRequest{Kind: &metapb.AdminRequest_Status{Status: &metapb.Status{}}})
+	if err == nil {
+		err = metapb.Error(wire.OpAdmin, wire.Status(rep.GetStatus()), rep)
+	}
+	return rep.GetReplica(), err
+}
+
+// Ask sends one request to this group's replica at an address, on a new connection. A refusal is a response, not an error.
+func (g *Group) Ask(ctx context.Context, addr transport.Addr, req *metapb.AdminRequest) (*metapb.Response, error) {
 	conn, err := g.cfg.Transport.Dial(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
 	rep := new(metapb.Response)
-	st, err := metapb.Exchange(ctx, route.To(conn, g.cfg.Number), g.cfg.Arena, wire.OpAdmin, &metapb.AdminRequest{Kind: &metapb.AdminRequest_Status{Status: &metapb.Status{}}}, rep, 0)
-	if err == nil {
-		err = metapb.Error(wire.OpAdmin, st, rep)
-	}
-	return rep.GetReplica(), err
+	st, err := metapb.Exchange(ctx, route.To(conn, g.cfg.Number), g.cfg.Arena, wire.OpAdmin, req, rep, 0)
+	rep.Status = uint32(st)
+	return rep, err
 }
 
 // unfit returns why the replica at an address cannot become a member, or nil. It must run, have an empty store, and

@@ -149,9 +149,13 @@ func (c *Conn) pickLink(ch uint16, payload int) *link {
 	} else if payload >= longPayload && n > 1 {
 		first = 1 + int(ch)%(n-1)
 	}
-	for i := range n {
-		l := c.links[base+(first+i)%n].Load()
-		if l.takesCalls() {
+	return firstLink(c.links[base:base+n], first, (*link).takesCalls)
+}
+
+// firstLink returns the first link that suits, or nil. It begins at an index, and wraps around.
+func firstLink(links []atomic.Pointer[link], first int, suits func(*link) bool) *link {
+	for i := range links {
+		if l := links[(first+i)%len(links)].Load(); suits(l) {
 			return l
 		}
 	}
@@ -243,6 +247,7 @@ func (c *Conn) close(err error) {
 	close(c.closed)
 	c.mu.Unlock()
 	c.cancel()
+	c.forgetLanes()
 	for _, k := range c.allCalls() {
 		k.fail(err)
 	}

@@ -88,13 +88,9 @@ func (c *Conn) pickLane(ch uint16, timed bool) *link {
 	if timed {
 		first = int(c.lanes.turn.Add(1) % uint32(n))
 	}
-	for i := range n {
-		l := c.links[(first+i)%n].Load()
-		if l.takesCalls() && (!l.lane.isAvoided() || timed && c.beginTrial(l.lane)) {
-			return l
-		}
-	}
-	return nil
+	return firstLink(c.links[:n], first, func(l *link) bool {
+		return l.takesCalls() && (!l.lane.isAvoided() || timed && c.beginTrial(l.lane))
+	})
 }
 
 func (c *Conn) beginTrial(x *lane) bool {
@@ -152,6 +148,15 @@ func (c *Conn) judge(x *lane, took time.Duration, moved bool) {
 			y.pause = firstPause
 			c.evacuate(y)
 		}
+	}
+}
+
+// forgetLanes ends the reports about a closed Conn.
+func (c *Conn) forgetLanes() {
+	c.lanes.mu.Lock()
+	defer c.lanes.mu.Unlock()
+	for _, x := range c.lanes.all {
+		c.t.slowRails.Delete(x)
 	}
 }
 
