@@ -124,6 +124,20 @@ func TestRestoreAfterRepack(t *testing.T) {
 	})
 }
 
+func TestRestoreAfterThatOfAnExpiredBackup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBuild(t, 1, 1)
+		expired := backUp(t, b.DevCluster, time.Second)
+		time.Sleep(time.Minute)
+		restore(t, b.DevCluster, func() {
+			recoverMeta(t, b.DevCluster, expired)
+			metatest.OK(t, b.WaitSynced(t.Context()))
+			b.clean()
+		})
+		b.check()
+	})
+}
+
 // The deadline that a backup has for a space may have been extended since, and a file may have left the trash.
 func TestRestoreAfterTheDeadlineOfASpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

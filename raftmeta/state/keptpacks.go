@@ -3,6 +3,7 @@ package state
 import (
 	"encoding/binary"
 	"math"
+	"time"
 
 	"rfs"
 	"rfs/placement"
@@ -61,12 +62,27 @@ func (ps *packs) promisePacks(t *Tx, op *grouppb.KeepPacks) *metapb.Response {
 	} else if p.backup == op.GetBackup() || p.below != math.MaxUint64 { // else a later backup is under way
 		p.below = attr.PackOf(rfs.InodeID(ps.cluster.counters.NextInode))
 	}
+	t.extendPromise(p, uint64(t.now)+uint64(op.GetLength()))
+	return &metapb.Response{}
+}
+
+// renewPromise stands in for the promises of newer backups, which a recovered state does not know.
+func (ps *packs) renewPromise(t *Tx, until time.Time) {
+	if !ps.cluster.has(placement.Version9) {
+		return
+	}
+	p, err := t.packPromise()
+	t.fail(err)
+	p.below = attr.PackOf(rfs.InodeID(ps.cluster.counters.NextInode))
+	t.extendPromise(p, uint64(until.UnixNano()))
+}
+
+func (t *Tx) extendPromise(p packPromise, until uint64) {
 	e := codec.NewEncoder(24)
-	e.U64(max(p.until, uint64(t.now)+uint64(op.GetLength())))
+	e.U64(max(p.until, until))
 	e.U64(uint64(p.below))
 	e.U64(p.backup)
 	t.set(promiseKey(t.half), e)
-	return &metapb.Response{}
 }
 
 // keepForBackups is called before files move out of a pack.

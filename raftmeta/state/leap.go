@@ -31,6 +31,7 @@ func (s *Machine) Leap(t *Tx, index, lost, clock uint64) {
 	now := hlc.Time(clock)
 	if t.index = index; lost == 0 && s.cluster.has(placement.Version9) {
 		s.endRestoredSessions(t, now)
+		s.packs.forgetRewrites(t)
 	}
 	c := &s.cluster.counters
 	if c.NextInode = s.cluster.groups.ownFrom(c.NextInode, 0); s.cluster.has(placement.Version8) {
@@ -86,6 +87,19 @@ func (s *Machine) endRestoredSessions(t *Tx, now time.Time) {
 	if s.cluster.groups.self == nil {
 		s.Apply(t, t.index, &metapb.Command{Time: now.UnixNano(), Op: &metapb.Command_EndSession{EndSession: op}})
 	}
+}
+
+// forgetRewrites ends the rewrites that were under way at a backup. It does not delete their new packs, since a newer
+// backup may have files there.
+func (ps *packs) forgetRewrites(t *Tx) {
+	t.fail(t.scan(keyOf(t.half, kPack), nil, func(k, v []byte) (bool, error) {
+		x, err := decodePack(v)
+		if err == nil && x.next != 0 {
+			x.next = 0
+			ps.putPack(t, inoAt(k), x, x.since)
+		}
+		return true, err
+	}))
 }
 
 // dropMakes forgets the borders that were being made. One whose client is gone would be removed again, with all the

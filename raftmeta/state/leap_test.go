@@ -82,6 +82,21 @@ func TestARestoreDeletesNothingOfItsSessions(t *testing.T) {
 	}
 }
 
+// The rewrite may have ended before a newer backup.
+func TestARestoreKeepsTheNewPackOfARewrite(t *testing.T) {
+	u := newFS(t).project("d")
+	u.pack("a", 5000, 10)
+	begin := func() rfs.InodeID {
+		op := &metapb.Repack{Pack: uint64(attr.PackOf(100))}
+		return rfs.InodeID(u.do(0, &metapb.Command{Op: &metapb.Command_Repack{Repack: op}}).GetOffset())
+	}
+	next := begin()
+	u.offline(func(tx *Tx, index uint64) { u.s.Leap(tx, index, 0, 0) })
+	if again := begin(); next == 0 || again <= next || u.isPurged(next) {
+		t.Errorf("the new packs are %v and %v; the first is deleted: %v", next, again, u.isPurged(next))
+	}
+}
+
 func TestForgottenSessionsEndEverywhere(t *testing.T) {
 	f := newFS(t)
 	forgotten, cursor := f.s.cluster.counters.NextSession, f.s.cluster.counters.nextEnded

@@ -11,13 +11,14 @@ import (
 	"rfs/raftmeta/metapb"
 )
 
-// reprieve is the time after a recovery in which spaces, trashes and purges wait. The lost commands may have extended
-// a space, moved its results out, read an old file, or taken one out of the trash.
+// reprieve is the time after a recovery in which spaces, trashes, purges and rewritten packs wait. The lost commands
+// may have extended a space, moved its results out, read an old file, taken one out of the trash, or made a backup.
 const reprieve = 7 * 24 * time.Hour
 
 func (s *Machine) grantReprieve(t *Tx, now time.Time) {
 	s.spareSpaces(t, now)
 	s.catalog.restartGrace(t, now)
+	s.packs.renewPromise(t, now.Add(reprieve))
 	if s.trash.clock.last != 0 { // early versions have no such clock
 		s.trash.pause(t)
 	}
