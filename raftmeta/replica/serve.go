@@ -307,7 +307,7 @@ func (r *Replica) serveQuery(ctx context.Context, l *lead, t *ticket, q *metapb.
 		if l.keeper.Heartbeat(ctx, op.Heartbeat) {
 			l.fence.wake(struct{}{})
 		}
-		rep := r.st.HeartbeatReply(op.Heartbeat, r.opts.TargetLease)
+		rep := l.keeper.Targets.Reply(op.Heartbeat)
 		rep.Verdicts = verdicts
 		rep.Freeing = l.keeper.Trash.Freeing() || othersFreeing
 		return &metapb.Response{Heartbeat: rep, Replica: l.newcomer()}

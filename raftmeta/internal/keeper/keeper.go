@@ -134,6 +134,9 @@ func (k *Keeper) Heartbeat(ctx context.Context, h *metapb.Heartbeat) (fenced boo
 
 // Barred returns why a target must not register on a node yet, or "".
 func (k *Keeper) Barred(ctx context.Context, id rfs.TargetID, on rfs.NodeID) string {
+	if why := k.Targets.whyOusted(id); why != "" {
+		return why
+	}
 	return cmp.Or(k.Reach.Barred(ctx, id, on), k.Laggards.barred(id, on))
 }
 

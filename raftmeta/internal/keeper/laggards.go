@@ -157,8 +157,13 @@ func (lg *Laggards) judge(f *lag.Finding) {
 	}
 	lg.examined[f.Node] = x
 	lg.mu.Unlock()
-	if spared {
-		lg.reach.targets.Down(lg.ctx, why, sick...)
+	if !spared || lg.reach.targets.oust(lg.ctx, why, func(m *placement.Map) bool { return canSpare(m, sick...) }, sick...) {
+		return
+	}
+	lg.mu.Lock()
+	defer lg.mu.Unlock()
+	for _, id := range sick {
+		lg.readmit(id, f.Node)
 	}
 }
 

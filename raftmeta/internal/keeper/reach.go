@@ -151,16 +151,18 @@ func (r *Reach) tryTarget(ctx context.Context, id rfs.TargetID, by rfs.SessionID
 	case enough:
 		x.why, x.until = "clients get no answer from it, though the metadata service does: look for a firewall or a broken link", x.tried.Add(barLasts)
 	}
-	m = r.State.Map() // others may have gone down meanwhile
-	r.mu.Lock()
-	delete(r.trying, id)
-	spared := x.why != "" && writableWithout(m, id)
+	isSpare := func(m *placement.Map) bool { return writableWithout(m, id) }
+	spared := x.why != "" && isSpare(r.State.Map()) // others may have gone down meanwhile
 	if spared {
+		r.mu.Lock()
 		r.barred[id] = x
+		r.mu.Unlock()
 	}
-	r.mu.Unlock()
-	if spared {
-		r.targets.Down(ctx, x.why, id)
+	stays := spared && !r.targets.oust(ctx, x.why, isSpare, id)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if delete(r.trying, id); stays {
+		delete(r.barred, id)
 	}
 }
 

@@ -22,9 +22,10 @@ type Targets struct {
 	tenures tenures
 	onLate  func(*placement.Map, []rfs.TargetID) // Laggards.fellSilent
 
-	mu     sync.Mutex
-	pulses map[rfs.TargetID]pulse
-	fences map[rfs.TargetID]uint32 // the target knows of all session ends with lower numbers
+	mu      sync.Mutex
+	pulses  map[rfs.TargetID]pulse
+	fences  map[rfs.TargetID]uint32 // the target knows of all session ends with lower numbers
+	ousters []*ouster
 }
 
 // pulse is the last heartbeat of a target.
@@ -68,7 +69,7 @@ func (ts *Targets) heartbeat(ctx context.Context, h *metapb.Heartbeat) {
 	ts.Down(ctx, "its daemon says that it failed", fell...)
 }
 
-// Down declares targets down.
+// Down declares targets down. They must have stopped serving: see oust.
 func (ts *Targets) Down(ctx context.Context, why string, ids ...rfs.TargetID) {
 	if len(ids) == 0 {
 		return

@@ -148,6 +148,24 @@ func TestAHalfDeadServerIsSetAside(t *testing.T) {
 	}
 }
 
+// A client with the old map would read bytes there that others have overwritten.
+func TestATargetIsFencedBeforeItIsSetAside(t *testing.T) {
+	tellOfWard(t, func(w *ward) {
+		d := w.victim(0)
+		w.c.net.Throttle(d.name, trickle, 0)
+		for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(20 * time.Millisecond) {
+			m, err := w.c.admin.RefreshMap(w.ctx)
+			if w.must(err); !m.IsUp(d.id) {
+				if d.run.server.Barred() == nil && !d.run.fenced() {
+					w.Error("it is down, and serves")
+				}
+				return
+			}
+		}
+		w.Error("it stays up")
+	})
+}
+
 // A slow target returns when another member of its slot dies.
 func TestNoSlotLosesItsLastProtectionForSpeed(t *testing.T) {
 	tellOfWard(t, func(w *ward) {
