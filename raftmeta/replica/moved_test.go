@@ -101,12 +101,11 @@ func TestACopyOfAReplicaDoesNotTakeItsPlace(t *testing.T) {
 		simnet.Run(t, x.name, func(t *testing.T) {
 			c := newSite(t, 3)
 			c.Stop(0)
-			disk := vfs.NewMem()
-			metatest.Must[bool](t)(vfs.Clone(c.Replicas[0].FS, disk, "store", "store"))
+			twin := c.copyOf(t, 0, "copy")
 			if c.restart("r0 r1 r2", x.listed); !x.runs {
 				c.Stop(0)
 			}
-			c.Replicas, c.listed = append(c.Replicas, &server{Addr: c.Addr("copy"), FS: disk}), c.addrs("copy r1 r2")
+			c.Replicas, c.listed = append(c.Replicas, twin), c.addrs("copy r1 r2")
 			c.Start(3, false)
 			time.Sleep(15 * time.Second)
 			_ = c.Replicas[3].Stop() // it may have found out that its store is old
@@ -131,6 +130,62 @@ func TestACopyOfAReplicaMakesNoMajority(t *testing.T) {
 		time.Sleep(15 * time.Second)
 		if c.Replicas[0].R.lead.Load() != nil || c.Replicas[1].R.lead.Load() != nil {
 			t.Error("the two have elected a leader")
+		}
+	})
+}
+
+// copyOf returns a host that has the present store of a stopped one.
+func (c *site) copyOf(t *testing.T, host int, at string) *server {
+	disk := vfs.NewMem()
+	metatest.Must[bool](t)(vfs.Clone(c.Replicas[host].FS, disk, "store", "store"))
+	return &server{Addr: c.Addr(at), FS: disk}
+}
+
+// It needs no vote, and its keeper would delete what the original has kept.
+func TestACopyOfTheOnlyReplicaStops(t *testing.T) {
+	for name, order := range map[string][]int{"it starts last": {0, 1}, "it starts first": {1, 0}} {
+		simnet.Run(t, name, func(t *testing.T) {
+			c := newSite(t, 1)
+			c.Stop(0)
+			c.Replicas = append(c.Replicas, c.copyOf(t, 0, "copy"))
+			for _, i := range order {
+				c.Start(i, false)
+				for range 50 {
+					if time.Sleep(100 * time.Millisecond); order[0] == 0 && i == 1 && c.Replicas[1].R.lead.Load() != nil {
+						t.Fatal("it leads")
+					}
+				}
+			}
+			if err := c.Replicas[1].Stop(); err == nil || !strings.Contains(err.Error(), "a copy of replica 1") {
+				t.Errorf("the copy ends with %v", err)
+			}
+			if c.Replicas = c.Replicas[:1]; c.Replicas[0].R.lead.Load() == nil {
+				t.Error("the original does not lead")
+			}
+		})
+	}
+}
+
+func TestAnImageAtAFormerAddressMakesNoMajority(t *testing.T) {
+	simnet.Run(t, "with a member that has missed the move", func(t *testing.T) {
+		c := newSite(t, 3)
+		time.Sleep(time.Second)
+		for i := range c.Replicas {
+			c.Stop(i)
+		}
+		image := c.copyOf(t, 0, "r0")
+		c.Replicas[0].Addr, c.listed = c.Addr("a"), c.addrs("a r1")
+		c.Start(0, false)
+		c.Start(1, false)
+		c.Eventually("the move", func() bool { return c.stores(1, "a r1 r2") })
+		c.Eventually("leader", func() bool { return c.client().MoveLeader(c.Ctx(), c.Addr("a")) == nil })
+		c.Replicas, c.listed = append(c.Replicas, image), c.addrs("r0 r1 r2")
+		c.Start(3, false)
+		c.listed = c.addrs("a r1 r2")
+		c.Start(2, false)
+		time.Sleep(15 * time.Second)
+		if image.R.lead.Load() != nil || !c.stores(2, "a r1 r2") {
+			t.Errorf("the member that returns has %v", c.Replicas[2].R.st.Summary().Members.Members)
 		}
 	})
 }

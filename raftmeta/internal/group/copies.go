@@ -2,6 +2,7 @@ package group
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -32,6 +33,25 @@ func (g *Group) refuseCopy(ctx context.Context, req transport.Request, p *peer, 
 	}
 	p.run.Store(run)
 	return nil
+}
+
+// stopIfCopy stops the only voter of a group if another process answers with its id at its address, and reports whether
+// it did. Nobody else can refuse such a copy. It would lead, and delete files that the original has kept.
+func (g *Group) stopIfCopy() bool {
+	now := g.latest.Load()
+	self := now.member(g.ID())
+	if self == nil || self.Learner || len(now.Voters) > 1 {
+		return false
+	}
+	there, _ := g.statusAt(self.Addr)
+	if there.GetId() != self.ID || there.GetRun() == 0 || there.GetRun() == g.peers.run {
+		return false
+	}
+	g.call(g.ctx, func() {
+		g.fail(fmt.Errorf("it is a copy of replica %d, which runs at %s: stop rfsd here, and empty %s; "+
+			"if the replica has moved here, stop the other one first", self.ID, self.Addr.Address, g.cfg.Dir))
+	})
+	return true
 }
 
 // isSameHost reports whether a transport.Peer.Addr, "NAME (IP:PORT)", has the IP address of a HOST:PORT.

@@ -80,6 +80,7 @@ type Group struct {
 	self    atomic.Pointer[identity]
 	lost    atomic.Pointer[identity] // the replica's identity before it lost its store
 	gone    atomic.Bool              // the cluster has removed the replica
+	looked  atomic.Bool              // Raft may begin: see lookAround
 	joining sync.Mutex               // allows only one call of join at a time
 	soft    atomic.Pointer[softState]
 	serves  atomic.Bool // between Config.Lead and Config.Resign
@@ -326,11 +327,11 @@ func (g *Group) Close() error {
 }
 
 func (g *Group) close() error {
-	g.wg.Wait()
 	g.closeMu.Lock()
 	g.closing = true
 	g.closeMu.Unlock()
 	g.requests.Wait() // not under a lock, which would stop a test's clock while a request asks another replica
+	g.wg.Wait()       // afterwards, since requests start goroutines
 	g.closeMu.Lock()
 	defer g.closeMu.Unlock()
 	if g.closed {

@@ -48,6 +48,7 @@ func (m *member) ServeRPC(ctx context.Context, req transport.Request) {
 	switch op := req.Op(); {
 	case op == wire.OpAdmin:
 		rep = &metapb.Response{Replica: m.Status(ctx)}
+		rep.Replica.Addr = attr.AddrToPB(m.cfg.Addr)
 	case op == wire.OpSnapshot:
 		rep = m.ServeSnapshot(ctx, req)
 	case metapb.Receive(ctx, req, m.cfg.Arena, batch) == nil:

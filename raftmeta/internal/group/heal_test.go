@@ -21,13 +21,15 @@ import (
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
+	"rfs/transport"
 )
 
 // A ward is a group on disks that can go bad.
 type ward struct {
 	*cluster
-	t     *testing.T
-	disks []*vfs.Disk
+	t      *testing.T
+	disks  []*vfs.Disk
+	listed []transport.Addr
 }
 
 // newWard returns a group whose replicas have the word "old" in a table.
@@ -36,7 +38,7 @@ func newWard(t *testing.T, n int) *ward {
 	for range n {
 		w.disks = append(w.disks, vfs.NewDisk(0))
 	}
-	w.cluster = found(t, n, func(cfg *Config) { cfg.FS = w.disks[cfg.Addr.Address[1]-'0'].Pebble() })
+	w.cluster = found(t, n, func(cfg *Config) { cfg.FS, cfg.Listed = w.disks[cfg.Addr.Address[1]-'0'].Pebble(), w.listed })
 	w.say("old")
 	for i := range n {
 		w.has(i, "old")
@@ -216,6 +218,23 @@ func TestAPowerCutNeedsNoAdmin(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestUnsureReplicasFindMembersThatHaveMoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWard(t, 3)
+		for i := range 3 {
+			w.at(i).witness.change(func(t *testimony) { t.Unsure = true })
+			w.end(i)
+			w.Replicas[i].Addr = w.Addr(fmt.Sprint("n", i))
+		}
+		w.listed = w.Addrs()
+		if w.start(0, 1, 2); !w.at(0).witness.load().Unsure {
+			t.Fatal("the replica is sure")
+		}
+		w.say("more")
+		w.healed("old", "more")
+	})
 }
 
 func TestTheScrubHealsTwoOfThree(t *testing.T) {

@@ -61,7 +61,7 @@ func (g *Group) loop() {
 		case <-g.ctx.Done():
 			return
 		case <-ticker.C:
-			if g.raft != nil && !g.gone.Load() {
+			if g.raft != nil && g.looked.Load() && !g.gone.Load() {
 				g.raft.Tick()
 				if g.unled++; g.leading {
 					g.unled = 0
@@ -155,7 +155,7 @@ func (g *Group) answerDeliveries() {
 }
 
 func (g *Group) step(m *raftpb.Message) {
-	if g.raft == nil || g.tooEarly(m) || g.breaksPromise(m) || g.contradicts(m) {
+	if g.raft == nil || !g.looked.Load() || g.tooEarly(m) || g.breaksPromise(m) || g.contradicts(m) {
 		return
 	}
 	if m.GetType() == raftpb.MsgHeartbeatResp {

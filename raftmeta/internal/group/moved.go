@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -10,6 +11,7 @@ import (
 	"rfs/internal/base/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/metapb"
 	"rfs/transport"
 )
 
@@ -32,7 +34,6 @@ func (ps *peers) addrOf(m attr.Member) transport.Addr {
 	if mv, ok := ps.moved[m.ID]; ok && mv.from == m.Addr {
 		return mv.to
 	}
-	delete(ps.moved, m.ID)
 	return m.Addr
 }
 
@@ -51,8 +52,9 @@ type finder struct {
 
 func (g *Group) findMoved() {
 	f := finder{Group: g, missed: map[uint64]transport.Addr{}}
+	g.looked.Store(g.lookAround())
 	for len(g.cfg.Listed) > 0 && pause.For(g.ctx, 2*electionTicks*g.cfg.Tick) {
-		if g.ID() == 0 || g.gone.Load() {
+		if g.ID() == 0 || g.gone.Load() || g.stopIfCopy() {
 			continue
 		}
 		for _, m := range g.latest.Load().Members {
@@ -64,6 +66,49 @@ func (g *Group) findMoved() {
 	}
 }
 
+// lookAround reports whether Raft may begin. It keeps a start from making a second leader.
+func (g *Group) lookAround() bool {
+	if len(g.cfg.Listed) == 0 || g.ID() == 0 {
+		return true
+	}
+	g.learnMoves()
+	return !g.stopIfCopy()
+}
+
+// learnMoves takes the addresses that the group has stored while this replica was away. An old image of a member
+// may run at its former address, and the two would be a majority.
+func (g *Group) learnMoves() {
+	own := g.latest.Load()
+	if !slices.ContainsFunc(own.Members, func(m attr.Member) bool { return m.ID != g.ID() && !g.isListed(m.Addr) }) {
+		return
+	}
+	all := make([]*metapb.ReplicaStatus, len(g.cfg.Listed))
+	_ = parallel.For(len(all), len(all), func(i int) error {
+		if !attr.SameAddr(g.cfg.Listed[i], g.cfg.Addr) {
+			all[i], _ = g.statusAt(g.cfg.Listed[i]) // silence teaches nothing
+		}
+		return nil
+	})
+	newest := slices.MaxFunc(all, func(a, b *metapb.ReplicaStatus) int { return cmp.Compare(a.GetApplied(), b.GetApplied()) })
+	if newest.GetApplied() <= own.Index {
+		return
+	}
+	for _, m := range attr.MembersFromPB(newest.GetMembers()) {
+		if was := own.member(m.ID); was != nil && m.ID != g.ID() && was.Addr != m.Addr {
+			g.redirect(*was, m.Addr)
+		}
+	}
+}
+
+// redirect sends the messages for a member to a new address.
+func (g *Group) redirect(m attr.Member, to transport.Addr) {
+	g.log.Warn("a metadata replica has a new address", "replica", m.ID, "old", g.addrOf(m).Address, "new", to.Address)
+	g.peers.mu.Lock()
+	g.peers.moved[m.ID] = move{m.Addr, to}
+	g.peers.mu.Unlock()
+	g.call(g.ctx, g.updatePeers)
+}
+
 func (g *Group) isListed(a transport.Addr) bool {
 	return slices.ContainsFunc(g.cfg.Listed, func(b transport.Addr) bool { return attr.SameAddr(a, b) })
 }
@@ -72,6 +117,9 @@ func (g *Group) isListed(a transport.Addr) bool {
 func (f *finder) isMissing(id uint64, at transport.Addr) bool {
 	if id == f.ID() {
 		return f.serves.Load() && !attr.SameAddr(at, f.cfg.Addr) && at != f.alias
+	}
+	if f.witness.load().Unsure { // it calls nobody, so no call fails
+		return true
 	}
 	p := f.peers.get(id)
 	return p != nil && p.failing.Load() && (!f.isListed(at) || f.Peer(id).Refusal != "")
@@ -87,11 +135,7 @@ func (f *finder) lookFor(m attr.Member, at transport.Addr) {
 		}
 	case err != nil && f.isListed(at):
 	case found && !attr.SameAddr(to, at):
-		f.log.Warn("a metadata replica has a new address", "replica", m.ID, "old", at.Address, "new", to.Address)
-		f.peers.mu.Lock()
-		f.peers.moved[m.ID] = move{m.Addr, to}
-		f.peers.mu.Unlock()
-		f.call(f.ctx, f.updatePeers)
+		f.redirect(m, to)
 	case f.missed[m.ID] != at && f.ctx.Err() == nil:
 		f.missed[m.ID] = at
 		f.log.Warn("a metadata replica does not answer at its address: if it has a new one, "+
@@ -118,14 +162,23 @@ func (g *Group) search(id uint64) (transport.Addr, bool) {
 	return all[0], there.ID == id
 }
 
-// whoIsAt returns this group's replica at an address, if any, with the address that it advertises. It avoids the local
-// socket, at which a replica of this host answers whatever its address is.
+// whoIsAt returns this group's replica at an address, if any, with the address that it advertises.
 func (g *Group) whoIsAt(a transport.Addr) (attr.Member, error) {
-	s, err := g.askStatus(g.ctx, transport.Addr{Network: a.Network, Address: a.Address})
-	if err != nil || attr.UUIDFrom(s.GetCluster()) != g.self.Load().cluster {
+	s, err := g.statusAt(a)
+	if s == nil {
 		return attr.Member{}, err
 	}
 	return attr.Member{ID: s.GetId(), Addr: attr.AddrFromPB(s.GetAddr())}, nil
+}
+
+// statusAt returns the status of this group's replica at an address, or nil. It avoids the local socket, at which a
+// replica of this host answers whatever its address is.
+func (g *Group) statusAt(a transport.Addr) (*metapb.ReplicaStatus, error) {
+	s, err := g.askStatus(g.ctx, transport.Addr{Network: a.Network, Address: a.Address})
+	if err != nil || attr.UUIDFrom(s.GetCluster()) != g.self.Load().cluster {
+		return nil, err
+	}
+	return s, nil
 }
 
 // storeMoves has a leader store the new addresses. It leaves its own to the next leader, unless it is the only voter.

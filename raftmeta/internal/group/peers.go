@@ -125,6 +125,9 @@ func (g *Group) updatePeers() {
 	defer ps.mu.Unlock()
 	now := map[uint64]transport.Addr{}
 	for _, m := range g.applied.Members {
+		if ps.moved[m.ID].from != m.Addr {
+			delete(ps.moved, m.ID)
+		}
 		if m.ID != g.ID() {
 			now[m.ID] = ps.addrOf(m)
 		}
