@@ -73,8 +73,10 @@ type cluster struct {
 	net    *simnet.Network
 	id     rfs.UUID
 	arena  *arena.Arena
-	cache  *pebble.Cache
-	turns  atomic.Int64 // calls of takeTurns so far; odd while a writer has no partner
+
+	remains remains
+	cache   *pebble.Cache
+	turns   atomic.Int64 // calls of takeTurns so far; odd while a writer has no partner
 
 	crowdBegan  atomic.Pointer[time.Time] // nil: not yet
 	followedMap atomic.Pointer[placement.Map]
@@ -367,7 +369,7 @@ func (c *cluster) serveStore(ctx context.Context, d *daemon, h *simnet.Host, st 
 	c.must(h.Name, err)
 	var to transport.Handler = s
 	if d.kept != nil {
-		to = mapServer{s, d.kept, c.arena}
+		to = remainsTap{mapServer{s, d.kept, c.arena}, &c.remains}
 	}
 	if c.bug == noFencing {
 		to = unfenced{s}

@@ -252,6 +252,12 @@ func (h *hunt) isExpected(f *fsck.Finding) bool {
 	if _, is := h.crew.refused.Load(refusedBlock{f.Inode, (f.Want - 1) / rfs.BlockSize}); is && f.Kind == fsck.WrongSize {
 		return true
 	}
+	if f.Kind == fsck.WrongSize {
+		a, err := h.admin.Getattr(h.ctx, f.Inode)
+		if err == nil && h.remains.explain(f, h.admin.CachedMap(), a.Layout) {
+			return true
+		}
+	}
 	if f.Kind == fsck.WrongSize && h.admin.CachedMap().LastForfeit() != 0 { // only a lost target had the truncation
 		return slices.ContainsFunc(h.crew.ledgers, func(b *ledger) bool {
 			return b.ino == f.Inode && b.cut[(f.Want-1)/rfs.BlockSize] != 0
