@@ -174,7 +174,7 @@ func (b *bay) open(disk *vfs.Guard) (*served, error) {
 	x.use = newInFlight()
 	b.id.Store(&x.id)
 	x.server, err = server.New(server.Options{Node: d.node, Targets: []server.TargetOptions{{Name: b.name, Store: store}}, Meta: checkedMeta{d.meta, b},
-		Transport: d.peers.T, Peers: &d.peers, Arena: b.mem.Budget, Background: d.repairMem, Heavy: d.heavy, ProcessorsBusy: d.processorsBusy, Log: d.log, ScrubEvery: d.cfg.Storage.ScrubEvery.Duration})
+		Transport: d.peers.T, Peers: &d.peers, Paths: &d.paths, Arena: b.mem.Budget, Background: d.repairMem, Heavy: d.heavy, ProcessorsBusy: d.processorsBusy, Log: d.log, ScrubEvery: d.cfg.Storage.ScrubEvery.Duration})
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
 	}

@@ -47,6 +47,7 @@ import (
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/replica"
 	"rfs/raftmeta/session"
+	"rfs/server"
 	"rfs/transport"
 	"rfs/transport/arena"
 	"rfs/transport/wire"
@@ -74,6 +75,7 @@ type Daemon struct {
 	maps         *keptmap.Keeper
 	bays         []*bay
 	peers        transport.Lines // connections to other nodes, shared by all targets
+	paths        server.Paths
 	repairMem    *arena.Budget
 	caches       storeCaches
 	heavy        chan struct{} // server.Options.Heavy

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"rfs"
@@ -25,13 +24,12 @@ func (s *Server) send(ctx context.Context, m *placement.Map, t rfs.TargetID, op 
 		return transport.Reply{}, fmt.Errorf("not in the map of epoch %d: %w", m.Epoch, rfs.ErrUnavailable)
 	}
 	var rep transport.Reply
+	due := s.paths.begin(n.ID, t, op)
 	c, err := s.peers.Conn(ctx, n.Addr)
 	if err == nil {
 		rep, err = c.Call(ctx, op, hdr, src, dst)
 	}
-	if err != nil && !errors.Is(err, context.Canceled) {
-		s.paths.miss(n.ID, t)
-	}
+	s.paths.end(n.ID, due, err)
 	return rep, err
 }
 

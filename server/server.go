@@ -64,6 +64,8 @@ type Options struct {
 	// Peers are the connections to the other nodes. Servers in one process share them, because a peer divides its
 	// credits among all connections. The caller must close them. Default: the server opens its own.
 	Peers *transport.Lines
+	// Paths has what is known of the network to them. Servers in one process share it, too. Default: the server has its own.
+	Paths *Paths
 	// Arena provides memory for the payload of requests, and Background for repairs and folds. They are separate so
 	// that neither kind of work starves the other. Background defaults to Arena.
 	Arena      Arena
@@ -150,7 +152,7 @@ type Server struct {
 	clock   *hlc.Clock
 	targets map[rfs.TargetID]*target
 	peers   *transport.Lines
-	paths   paths
+	paths   *Paths
 	host    *chore.Host
 	healer  *heal.Healer
 	leader  *leader.Leader
@@ -183,7 +185,8 @@ func New(o Options) (*Server, error) {
 	s := &Server{
 		opts: o, log: o.Log.With("node", o.Node.Name), clock: hlc.New(o.Clock),
 		targets: make(map[rfs.TargetID]*target), fetch: make(chan struct{}, 1),
-		peers: cmp.Or(o.Peers, &transport.Lines{T: o.Transport}), agent: agent{beat: make(chan struct{}, 1)},
+		peers: cmp.Or(o.Peers, &transport.Lines{T: o.Transport}), paths: cmp.Or(o.Paths, new(Paths)),
+		agent: agent{beat: make(chan struct{}, 1)},
 	}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	s.failed, s.setFailed = context.WithCancelCause(context.Background())

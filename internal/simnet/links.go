@@ -15,6 +15,9 @@ func (n *Network) Throttle(host string, in, out int) { n.setLink(host, &link{in:
 // 0 lifts the limit.
 func (n *Network) Narrow(host string, longest int) { n.setLink(host, &link{longest: longest}) }
 
+// ThrottlePath limits the bytes a second that each stream carries from one host to another. 0 lifts the limit.
+func (n *Network) ThrottlePath(from, to string, rate int) { n.setLink(from+">"+to, &link{out: rate}) }
+
 func (n *Network) setLink(host string, l *link) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -28,6 +31,12 @@ func (s *stream) passLinks(size int) {
 	}
 	if l := s.n.links[s.to.Name]; l != nil {
 		s.last = s.last.Add(l.delay(size, l.in))
+	}
+	if len(s.n.links) == 0 {
+		return
+	}
+	if l := s.n.links[s.from.Name+">"+s.to.Name]; l != nil {
+		s.last = s.last.Add(l.delay(size, l.out))
 	}
 }
 

@@ -43,10 +43,14 @@ func (p *Picture) lagOf(f *lag.Finding) Problem {
 	case f.Rail != "":
 		x.Name, x.Text = "rail_slow", fmt.Sprintf("requests from %s to node %s avoid a slow rail: %s", hosts, server, f.Rail)
 		x.Remedy = "check the ports and cables of that rail; it is used again within a minute"
-	case f.Servers:
+	case f.Servers && f.Usual == 0:
 		x.Name, x.Text = "servers_cut", fmt.Sprintf("node %s has not answered %s for %v", server, hosts, f.Wait.Round(time.Second))
 		x.Remedy = "check the cables and routes between them, since rebuilds wait; if this lasts, stop rfsd at one end"
-	case f.Why != "":
+	case f.Servers && !f.Busy:
+		x.Name, x.Text = "path_slow", fmt.Sprintf("a transfer from %s to node %s takes %v or more, and %v to others",
+			hosts, server, f.Wait.Round(time.Millisecond), f.Usual.Round(10*time.Microsecond))
+		x.Remedy = "check the cables, routes and MTUs between them, since rebuilds crawl; if this lasts, stop rfsd at one end"
+	case f.Why != "" && !f.Servers:
 		x.Name, x.Text, x.Command = "server_slow", x.Text+": "+f.Why, on(server, "rfs doctor")
 		x.Remedy = "repair it, or drain its targets; they stay up, because slots would lose their last protection"
 	case f.Busy:

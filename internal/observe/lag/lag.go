@@ -19,9 +19,9 @@ import (
 const (
 	// Round is the interval at which a client compares its targets.
 	Round = 2 * time.Second
-	// A part lags if it takes Factor times as long as its peers, and at least leastWait.
+	// A part lags if it takes Factor times as long as its peers, and at least LeastWait.
 	Factor    = 10
-	leastWait = 250 * time.Millisecond
+	LeastWait = 250 * time.Millisecond
 	// longWait is reported even if the peers take as long.
 	longWait = 5 * time.Second
 	// maxReports bounds the reports about one kind of request in a round.
@@ -36,7 +36,7 @@ type Sample struct {
 	Age    int64 // in rounds
 }
 
-func (s Sample) isLong() bool { return s.Age == 0 && s.Wait >= leastWait }
+func (s Sample) isLong() bool { return s.Age == 0 && s.Wait >= LeastWait }
 
 // A Report says that a client waits for a target.
 type Report struct {
@@ -45,7 +45,7 @@ type Report struct {
 	Usual  time.Duration `json:"usual_ns"` // the same for other targets; 0 if the client has used none
 
 	Rail   string `json:"rail,omitempty"`   // instead: the client avoids this rail to the target's node
-	Server string `json:"server,omitempty"` // the name of a storage node that reports in place of a client
+	Server string `json:"server,omitempty"` // the name of a storage node that reports in place of a client; without Usual it is cut off
 }
 
 func (r *Report) standsOut() bool { return r.Wait >= Factor*r.Usual }

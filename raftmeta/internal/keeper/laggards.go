@@ -11,6 +11,7 @@ import (
 
 	"rfs"
 	"rfs/internal/base/parallel"
+	"rfs/internal/linkprobe"
 	"rfs/internal/observe/lag"
 	"rfs/placement"
 )
@@ -175,10 +176,10 @@ func (lg *Laggards) examine(m *placement.Map, f *lag.Finding) (sick []rfs.Target
 		return isWorking(id) && queues.wasOverloaded(id, time.Now())
 	})
 	took, usual := lg.timeLinks(m, calm, slowLink)
-	if usual > 0 && took >= lag.Factor*usual && 2*queues.pace(all...) < linkProbeMiB/usual.Seconds() {
+	if usual > 0 && took >= lag.Factor*usual && 2*queues.pace(all...) < linkprobe.MiB/usual.Seconds() {
 		return all, badLink
 	}
-	if f.Busy || f.Usual == 0 || took == linkTimeout {
+	if f.Busy || f.Usual == 0 || took == linkprobe.Timeout {
 		return nil, ""
 	}
 	sick = lg.slowDisks(m, slices.DeleteFunc(slices.Clone(f.Targets), isWorking), false)

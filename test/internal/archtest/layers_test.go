@@ -62,7 +62,7 @@ var layers = []struct {
 		{"parity and checksums", []string{"erasure", "internal/parity"}},
 	}},
 	{"network", []component{
-		{"calls over TCP, Unix sockets and RDMA", []string{"rdma", "transport", "verbs", "cgo", "internal/longlist"}},
+		{"calls over TCP, Unix sockets and RDMA", []string{"rdma", "transport", "verbs", "cgo", "internal/longlist", "internal/linkprobe"}},
 	}},
 	{"support", []component{
 		{"shared rules, formats and tools that call no cluster", []string{

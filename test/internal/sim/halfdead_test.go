@@ -299,16 +299,25 @@ func TestASilentReaderHoldsUpNoJob(t *testing.T) {
 	})
 }
 
-func TestABrokenPathBetweenServersIsNamed(t *testing.T) {
-	tellOfWard(t, func(w *ward) {
-		a, b := w.victim(0), w.victim(1)
-		w.c.net.Cut(a.name, b.name, time.Hour)
-		for _, d := range w.c.metas { // a has to compare its stripes afterwards
-			w.c.net.Cut(a.name, d.name, 2*targetLease)
-		}
-		time.Sleep(3 * targetLease)
-		w.named("servers_cut", a.name, b.name)
-	})
+func TestASickPathBetweenServersIsNamed(t *testing.T) {
+	for _, name := range []string{"servers_cut", "path_slow"} {
+		t.Run(name, func(t *testing.T) {
+			tellOfWard(t, func(w *ward) {
+				a, b := w.victim(0), w.victim(int(usualScheme.K)) // b leads a slot
+				if name == "servers_cut" {
+					w.c.net.Cut(a.name, b.name, time.Hour)
+				} else {
+					w.c.net.ThrottlePath(b.name, a.name, trickle/20)
+				}
+				for _, d := range w.c.metas { // a has to compare its stripes afterwards
+					w.c.net.Cut(a.name, d.name, 2*targetLease)
+				}
+				time.Sleep(2 * targetLease)
+				w.named(name, a.name, b.name)
+				w.wantUp(targets)
+			})
+		})
+	}
 }
 
 func TestAFlappingServerIsSetAside(t *testing.T) {
