@@ -76,6 +76,17 @@ func (b *Board) Add(host string, node rfs.NodeID, r Report, now time.Time) {
 	b.notes[at] = note{r, x.first, now}
 }
 
+// Stalled returns how many hosts have just reported a long wait for a node.
+func (b *Board) Stalled(node rfs.NodeID, now time.Time) int {
+	hosts := map[string]bool{}
+	for at, x := range b.notes {
+		if at.subject == (subject{node: node}) && x.Wait >= longWait && now.Sub(x.last) <= lasts {
+			hosts[at.host] = true
+		}
+	}
+	return len(hosts)
+}
+
 // Findings sums up the reports that have been repeated for some time, by node. It leaves out the targets for which
 // counts returns false. The longest wait comes first.
 func (b *Board) Findings(lasted time.Duration, now time.Time, counts func(rfs.TargetID) bool) []Finding {

@@ -21,6 +21,7 @@ import (
 //
 //	link   the leader's own transfers to the node are slow, and the node moves much less than a peer's link could
 //	disk   the target does little work, and the leader's probes of its disk are slow, unlike that of a peer
+//	paths  several hosts get no answer from the node, although it does little work and passes both probes
 //
 // The work matters because the queues of a busy cluster gather at its narrowest part, however healthy that is.
 //
@@ -61,6 +62,7 @@ const (
 	// A target sits out firstBar leases. That doubles up to longestBar if it lags again so soon after its return.
 	firstBar, longestBar = 10, 320
 	badLink, badDisk     = "its node's link is slow, or loses long packets", "its disk is slow"
+	badPaths             = "clients get no answer from its node, though the metadata service does"
 	maxFindings          = 20
 )
 
@@ -119,7 +121,9 @@ func (lg *Laggards) findings(lasted time.Duration) []lag.Finding {
 }
 
 func (lg *Laggards) pass() rest {
-	for _, f := range lg.findings(examineAfter) {
+	// One long wait counts as much as repeated reports, which a new leader has not heard.
+	long := slices.DeleteFunc(lg.findings(lag.Round/2), func(f lag.Finding) bool { return f.Wait < examineAfter })
+	for _, f := range slices.Concat(lg.findings(examineAfter), long) {
 		if f.HoldsUpClients() && !time.Now().Before(lg.examinationOf(f.Node).next) {
 			lg.judge(&f)
 		}
@@ -183,6 +187,10 @@ func (lg *Laggards) examine(m *placement.Map, f *lag.Finding) (sick []rfs.Target
 		return nil, ""
 	}
 	sick = lg.slowDisks(m, slices.DeleteFunc(slices.Clone(f.Targets), isWorking), false)
+	isIdle := took > 0 && took < slowLink && !slices.ContainsFunc(all, isWorking)
+	if len(sick) == 0 && isIdle && lg.stalled(f.Node) >= lag.Several {
+		return all, badPaths
+	}
 	peer := slices.IndexFunc(m.Targets, func(t placement.Target) bool { return m.IsUp(t.ID) && !slices.Contains(f.Targets, t.ID) })
 	if len(sick) == 0 || peer < 0 || lg.hasSlowDisk(m, m.Targets[peer].ID, false) {
 		return nil, ""
@@ -191,6 +199,12 @@ func (lg *Laggards) examine(m *placement.Map, f *lag.Finding) (sick []rfs.Target
 		return nil, ""
 	}
 	return sick, badDisk
+}
+
+func (lg *Laggards) stalled(node rfs.NodeID) int {
+	lg.mu.Lock()
+	defer lg.mu.Unlock()
+	return lg.board.Stalled(node, time.Now())
 }
 
 // review lets the targets of a node return that have sat out their time, and are well again.

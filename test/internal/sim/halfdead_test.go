@@ -227,6 +227,18 @@ func TestASickClientCostsNoServer(t *testing.T) {
 	})
 }
 
+func TestAServerThatAllClientsMissIsSetAside(t *testing.T) {
+	tellOfWard(t, func(w *ward) {
+		d, began := w.victim(0), time.Now()
+		for i := range w.steps {
+			w.c.net.Cut(fmt.Sprint("node", i), d.name, time.Minute)
+		}
+		w.named(d.name, "node0")
+		w.named(d.name, "set aside", "clients get no answer")
+		w.goesOn(began.Add(-10*time.Second), 0, 1, 2) // with these short leases it is tried again after 20 s
+	})
+}
+
 func TestALeaderThatHostsMissHandsOver(t *testing.T) {
 	tellOfWard(t, func(w *ward) {
 		old, began := w.leader(), time.Now()
