@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -29,8 +28,8 @@ const (
 	lateCall, lateSync = time.Second, 5 * time.Second
 	// measureEvery bounds the load that probes put on a path.
 	measureEvery = 15 * lag.Round
-	// pathsAtOnce bounds the nodes that are examined at a time.
-	pathsAtOnce = 16
+	// measuredAtOnce bounds the paths that are measured at a time.
+	measuredAtOnce = 4
 )
 
 // Paths is what the servers of a process know of their paths to other nodes. The zero value is ready.
@@ -39,17 +38,19 @@ type Paths struct {
 	to        map[rfs.NodeID]*path
 	examining bool      // a server is in a round
 	examined  time.Time // when the last round ended
+	measuring int
 }
 
-// A path leads to one node. Paths.mu guards the first group of fields, and the others belong to the server that is in
-// a round.
+// A path leads to one node. Paths.mu guards it.
 type path struct {
-	target  rfs.TargetID // of the last call
-	due     time.Time    // when the node must have answered some call; zero if none waits
-	suspect time.Time    // since when; zero if it is not
+	target   rfs.TargetID // of the last call
+	due      time.Time    // when the node must have answered some call; zero if none waits
+	answered time.Time
+	suspect  time.Time // since when; zero if it is not
 
-	measured time.Time
-	slow     *lag.Report // what that has found
+	measuring bool
+	measured  time.Time
+	slow      *lag.Report // what that has found
 }
 
 // begin notes a call, and returns the argument for end.
@@ -77,16 +78,18 @@ func (ps *Paths) end(node rfs.NodeID, due time.Time, err error) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	p, now := ps.to[node], time.Now()
+	if err == nil {
+		p.answered = now
+	}
 	if p.due = (time.Time{}); p.suspect.IsZero() && (now.After(due) || err != nil && !errors.Is(err, context.Canceled)) {
 		p.suspect = now
 	}
 }
 
-// A suspicion is a path, with its guarded fields as they were when a round began.
+// A suspicion is a path as it was when a round began.
 type suspicion struct {
-	*path
-	about rfs.TargetID
-	since time.Time
+	path
+	live *path
 }
 
 // beginRound returns the suspects. It returns false if another server has the round, or has just had it.
@@ -98,30 +101,50 @@ func (ps *Paths) beginRound() (all []suspicion, ok bool) {
 		return nil, false
 	}
 	ps.examining = true
-	for p := range maps.Values(ps.to) {
+	for _, p := range ps.to {
 		if !p.due.IsZero() && now.After(p.due) && p.suspect.IsZero() {
 			p.suspect, p.due = p.due.Add(-lateCall), time.Time{}
 		}
 		if !p.suspect.IsZero() {
-			all = append(all, suspicion{p, p.target, p.suspect})
+			all = append(all, suspicion{*p, p})
 		}
 	}
 	return all, true
 }
 
-// endRound clears the suspects about which there is no report.
+// endRound clears the suspects about which there is no report, and no measurement under way or due.
 func (ps *Paths) endRound(all []suspicion, reports []lag.Report) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	for i, x := range all {
-		if reports[i].Wait == 0 {
-			x.suspect = time.Time{}
+		if p := x.live; reports[i].Wait == 0 && !p.measuring && p.measured.Equal(x.measured) && ps.measuring < measuredAtOnce {
+			p.suspect = time.Time{}
 		}
 	}
 	ps.examining, ps.examined = false, time.Now()
 }
 
-// watchPaths examines the suspects in each round, and reports them until they are well or down.
+// beginMeasuring reports whether the caller is to measure a path. It must then call endMeasuring.
+func (ps *Paths) beginMeasuring(p *path) bool {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if p.measuring || time.Since(p.measured) < measureEvery || ps.measuring == measuredAtOnce {
+		return false
+	}
+	p.measuring = true
+	ps.measuring++
+	return true
+}
+
+func (ps *Paths) endMeasuring(p *path, slow *lag.Report) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	p.measuring, p.measured, p.slow = false, time.Now(), slow
+	ps.measuring--
+}
+
+// watchPaths examines the suspects in each round, and reports them until they are well or down. The leader needs a
+// report every few seconds, so a round dials all at once, and waits for no measurement.
 func (s *Server) watchPaths(to lag.Leader) {
 	for pause.For(s.ctx, lag.Round/2) {
 		all, ok := s.paths.beginRound()
@@ -129,8 +152,8 @@ func (s *Server) watchPaths(to lag.Leader) {
 			continue
 		}
 		reports := make([]lag.Report, len(all))
-		_ = parallel.For(len(all), pathsAtOnce, func(i int) error {
-			reports[i] = s.examinePath(all[i])
+		_ = parallel.For(len(all), len(all), func(i int) error {
+			reports[i] = s.examinePath(&all[i])
 			return nil
 		})
 		s.paths.endRound(all, reports)
@@ -138,21 +161,20 @@ func (s *Server) watchPaths(to lag.Leader) {
 	}
 }
 
-// examinePath returns the zero Report if the path is well.
-func (s *Server) examinePath(x suspicion) lag.Report {
+// examinePath returns the zero Report if nothing is known against the path.
+func (s *Server) examinePath(x *suspicion) lag.Report {
 	m := s.cmap.Load()
-	n := m.NodeOf(x.about)
-	if n == nil || !m.IsUp(x.about) {
+	n := m.NodeOf(x.target)
+	if n == nil || !m.IsUp(x.target) {
 		return lag.Report{}
 	}
-	if s.isCutFrom(n) {
-		x.measured = time.Time{}
-		return lag.Report{Target: x.about, Wait: time.Since(x.since), Server: s.opts.Node.Name}
+	if time.Since(x.answered) > lateCall && s.isCutFrom(n) {
+		return lag.Report{Target: x.target, Wait: time.Since(x.suspect), Server: s.opts.Node.Name}
 	}
-	if time.Since(x.measured) >= measureEvery {
-		x.slow, x.measured = s.measurePath(m, linkprobe.End{Target: x.about, Addr: n.Addr}), time.Now()
+	if s.paths.beginMeasuring(x.live) {
+		s.wg.Go(func() { s.paths.endMeasuring(x.live, s.measurePath(m, linkprobe.End{Target: x.target, Addr: n.Addr})) })
 	}
-	if x.slow == nil {
+	if x.slow == nil || time.Since(x.measured) > 2*measureEvery {
 		return lag.Report{}
 	}
 	return *x.slow

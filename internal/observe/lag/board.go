@@ -76,11 +76,11 @@ func (b *Board) Add(host string, node rfs.NodeID, r Report, now time.Time) {
 	b.notes[at] = note{r, x.first, now}
 }
 
-// Stalled returns how many hosts have just reported a long wait for a node.
-func (b *Board) Stalled(node rfs.NodeID, now time.Time) int {
+// Stalled returns how many hosts have reported a long wait for a node since a time. counts is as in Findings.
+func (b *Board) Stalled(node rfs.NodeID, since time.Time, counts func(rfs.TargetID) bool) int {
 	hosts := map[string]bool{}
 	for at, x := range b.notes {
-		if at.subject == (subject{node: node}) && x.Wait >= longWait && now.Sub(x.last) <= lasts {
+		if at.subject == (subject{node: node}) && x.Wait >= longWait && x.last.After(since) && counts(at.target) {
 			hosts[at.host] = true
 		}
 	}

@@ -48,8 +48,8 @@ func (g *Group) stopIfCopy() bool {
 		return false
 	}
 	g.call(g.ctx, func() {
-		g.fail(fmt.Errorf("it is a copy of replica %d, which runs at %s: stop rfsd here, and empty %s; "+
-			"if the replica has moved here, stop the other one first", self.ID, self.Addr.Address, g.cfg.Dir))
+		g.fail(fmt.Errorf("it is a copy of replica %d, which runs at %s: if the replica has moved here, stop the other one; "+
+			"otherwise stop rfsd here, and empty %s except for its folders group-N", self.ID, self.Addr.Address, g.cfg.Dir))
 	})
 	return true
 }
@@ -61,8 +61,6 @@ func isSameHost(ctx context.Context, from, member string) bool {
 	if err != nil || source.Addr().IsLoopback() {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, joinTime) // a name server that hangs must leave time to ask the member
-	defer cancel()
 	host, _, _ := net.SplitHostPort(member)
 	all, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", host) // an error leaves none
 	return slices.ContainsFunc(all, func(a netip.Addr) bool { return a.Unmap() == source.Addr().Unmap() })

@@ -11,6 +11,7 @@ import (
 
 	"rfs"
 	"rfs/internal/base/parallel"
+	"rfs/internal/base/pause"
 	"rfs/internal/linkprobe"
 	"rfs/internal/observe/lag"
 	"rfs/placement"
@@ -123,8 +124,10 @@ func (lg *Laggards) findings(lasted time.Duration) []lag.Finding {
 func (lg *Laggards) pass() rest {
 	// One long wait counts as much as repeated reports, which a new leader has not heard.
 	long := slices.DeleteFunc(lg.findings(lag.Round/2), func(f lag.Finding) bool { return f.Wait < examineAfter })
+	judged := map[rfs.NodeID]bool{}
 	for _, f := range slices.Concat(lg.findings(examineAfter), long) {
-		if f.HoldsUpClients() && !time.Now().Before(lg.examinationOf(f.Node).next) {
+		if f.HoldsUpClients() && !judged[f.Node] && !time.Now().Before(lg.examinationOf(f.Node).next) {
+			judged[f.Node] = true
 			lg.judge(&f)
 		}
 	}
@@ -187,8 +190,7 @@ func (lg *Laggards) examine(m *placement.Map, f *lag.Finding) (sick []rfs.Target
 		return nil, ""
 	}
 	sick = lg.slowDisks(m, slices.DeleteFunc(slices.Clone(f.Targets), isWorking), false)
-	isIdle := took > 0 && took < slowLink && !slices.ContainsFunc(all, isWorking)
-	if len(sick) == 0 && isIdle && lg.stalled(f.Node) >= lag.Several {
+	if len(sick) == 0 && took > 0 && took < slowLink && lg.isMissed(f, func() bool { return !slices.ContainsFunc(all, isWorking) }) {
 		return all, badPaths
 	}
 	peer := slices.IndexFunc(m.Targets, func(t placement.Target) bool { return m.IsUp(t.ID) && !slices.Contains(f.Targets, t.ID) })
@@ -201,10 +203,21 @@ func (lg *Laggards) examine(m *placement.Map, f *lag.Finding) (sick []rfs.Target
 	return sick, badDisk
 }
 
-func (lg *Laggards) stalled(node rfs.NodeID) int {
-	lg.mu.Lock()
-	defer lg.mu.Unlock()
-	return lg.board.Stalled(node, time.Now())
+// isMissed reports whether several hosts go on waiting for a node that has passed the probes, and is idle. A client
+// still reports a wait that has ended within the last round, so only the round after that counts.
+func (lg *Laggards) isMissed(f *lag.Finding, isIdle func() bool) bool {
+	stalled := func(since time.Time) bool {
+		m := lg.State.Map()
+		lg.mu.Lock()
+		defer lg.mu.Unlock()
+		return lg.board.Stalled(f.Node, since, m.IsUp) >= lag.Several
+	}
+	began := time.Now()
+	if !isIdle() || !stalled(began.Add(-2*lag.Round)) || !pause.For(lg.ctx, 9*lag.Round/4) {
+		return false
+	}
+	// A disk that hangs has passed by refusing the probe, if an earlier one still runs.
+	return isIdle() && stalled(began.Add(lag.Round)) && len(lg.slowDisks(lg.State.Map(), slices.Clone(f.Targets), true)) == 0
 }
 
 // review lets the targets of a node return that have sat out their time, and are well again.
@@ -256,7 +269,8 @@ func (lg *Laggards) Suspects(node rfs.NodeID) bool {
 }
 
 func (lg *Laggards) isAsideForLink(id rfs.TargetID) bool {
-	return strings.Contains(lg.whyDown(id), badLink)
+	why := lg.whyDown(id)
+	return strings.Contains(why, badLink) || strings.Contains(why, badPaths)
 }
 
 // slowDisks probes the disks of some targets, and deletes those from the list that pass.

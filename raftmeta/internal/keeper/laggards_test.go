@@ -104,6 +104,50 @@ func TestWhichLaggardIsSetAside(t *testing.T) {
 	}
 }
 
+// Some hosts wait for 10 s, while the target is idle and its link is quick.
+func TestWhichMissedNodeIsSetAside(t *testing.T) {
+	for name, x := range map[string]struct {
+		hosts, rounds int
+		hangs, aside  bool
+	}{
+		"three hosts miss it":        {3, 20, false, true},
+		"two hosts miss it":          {2, 20, false, false},
+		"the stall is over":          {3, 2, false, false},
+		"an old probe of it is hung": {3, 20, true, false},
+	} {
+		simnet.Run(t, name, func(t *testing.T) {
+			r := newIdleRig(t)
+			memory := metatest.Must[*arena.Arena](t)(arena.New(arena.Config{Bytes: 64 << 20}))
+			defer func() { metatest.OK(t, memory.Close()) }()
+			id, well := r.target(0), probeTimes{time.Millisecond, time.Millisecond}
+			conn := &probedConn{suspect: id, own: well, others: well}
+			if x.hangs {
+				conn.own.disk, conn.busyUntil = time.Hour, time.Now().Add(time.Hour)
+			}
+			r.term.Arena, r.conn = memory, conn
+			r.moveToOwnNode(id)
+			reports := metatest.Must[[]byte](t)(json.Marshal([]lag.Report{{Target: id, Wait: 10 * time.Second, Usual: time.Millisecond}}))
+			for i := range x.hosts {
+				op := &metapb.OpenSession{Name: fmt.Sprint("node", i, ":1")}
+				by := r.must(&metapb.Command{Op: &metapb.Command_OpenSession{OpenSession: op}}).GetSession()
+				go func() {
+					for round := 0; pause.For(t.Context(), lag.Round); round++ {
+						if r.beat(0, 0); round < x.rounds {
+							r.Laggards.Reported(reports, rfs.SessionID(by))
+						}
+					}
+				}()
+			}
+			for range 20 {
+				time.Sleep(r.Laggards.pass().least)
+			}
+			if up := r.st.Map().IsUp(id); up == x.aside || r.Laggards.Suspects(r.st.Map().Target(id).Node) != (x.rounds > 2) {
+				t.Errorf("it is up: %v, or its replica is wrongly suspected or trusted", up)
+			}
+		})
+	}
+}
+
 func (r *rig) moveToOwnNode(id rfs.TargetID) {
 	own := rfs.NodeID{2}
 	n := &metapb.RegisterNode{Id: own[:], Name: "own", Addr: &metapb.Addr{Network: "unix", Address: "own"}}

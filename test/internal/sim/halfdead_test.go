@@ -234,8 +234,9 @@ func TestAServerThatAllClientsMissIsSetAside(t *testing.T) {
 			w.c.net.Cut(fmt.Sprint("node", i), d.name, time.Minute)
 		}
 		w.named(d.name, "node0")
+		time.Sleep(10*time.Second - time.Since(began))
 		w.named(d.name, "set aside", "clients get no answer")
-		w.goesOn(began.Add(-10*time.Second), 0, 1, 2) // with these short leases it is tried again after 20 s
+		w.goesOn(began.Add(-5*time.Second), 0, 1, 2) // with these short leases it is tried again after 20 s
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -57,7 +58,11 @@ func (t *Transport) Dial(ctx context.Context, addr transport.Addr) (transport.Co
 		c.cancel()
 		return nil, fmt.Errorf("dial %v: %w", addr, err)
 	}
-	t.cfg.Log.Info("transport: connected", "peer", addr, "carrier", l.carrier())
+	level := slog.LevelInfo
+	if was, _ := t.carriers.Swap(addr, l.carrier()); was == l.carrier() { // probes dial again and again
+		level = slog.LevelDebug
+	}
+	t.cfg.Log.Log(ctx, level, "transport: connected", "peer", addr, "carrier", l.carrier())
 	c.publish(l)
 	c.wg.Go(func() { c.maintain(0, l) })
 	for i := 1; i < t.cfg.Streams; i++ {

@@ -20,6 +20,7 @@ type Transport struct {
 	stats     counters
 	credits   credits
 	slowRails sync.Map // the *Conn of each *lane that has failed a trial
+	carriers  sync.Map // by Addr: that of the last connection
 
 	// Peers that are not yet authenticated. Those on this host have a gate of their
 	// own, so that peers on the network cannot keep them out.
