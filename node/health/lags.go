@@ -45,7 +45,7 @@ func (p *Picture) lagOf(f *lag.Finding) Problem {
 		x.Remedy = "check the ports and cables of that rail; it is used again within a minute"
 	case f.Servers && f.Usual == 0:
 		x.Name, x.Text = "servers_cut", fmt.Sprintf("node %s has not answered %s for %v", server, hosts, f.Wait.Round(time.Second))
-		x.Remedy = "check the cables and routes between them, since rebuilds wait; if this lasts, stop rfsd at one end"
+		x.Remedy = "check the cables and routes between them, since rebuilds and some reads wait; if both ends stay up, stop rfsd at one"
 	case f.Servers && !f.Busy:
 		x.Name, x.Text = "path_slow", fmt.Sprintf("a transfer from %s to node %s takes %v or more, and %v to others",
 			hosts, server, f.Wait.Round(time.Millisecond), f.Usual.Round(10*time.Microsecond))

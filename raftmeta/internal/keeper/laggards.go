@@ -23,6 +23,7 @@ import (
 //	link   the leader's own transfers to the node are slow, and the node moves much less than a peer's link could
 //	disk   the target does little work, and the leader's probes of its disk are slow, unlike that of a peer
 //	paths  several hosts get no answer from the node, although it does little work and passes both probes
+//	peers  other servers cannot connect to the node (cuts.go)
 //
 // The work matters because the queues of a busy cluster gather at its narrowest part, however healthy that is.
 //
@@ -131,6 +132,7 @@ func (lg *Laggards) pass() rest {
 			lg.judge(&f)
 		}
 	}
+	lg.goAroundCuts()
 	m := lg.State.Map()
 	for i := range m.Nodes {
 		lg.review(m, m.Nodes[i].ID)
@@ -151,27 +153,38 @@ func (lg *Laggards) judge(f *lag.Finding) {
 	if len(sick) > 0 && !lg.reach.awaitHeartbeat(lg.ctx, sick[0]) {
 		return // the lease decides about a dead one
 	}
-	spared := len(sick) > 0 && canSpare(lg.State.Map(), sick...)
 	lg.Log.Info("slow targets examined", "targets", f.Targets, "work", int(lg.reach.queues.pace(f.Targets...)), "found", why)
 	lg.mu.Lock()
 	x := lg.examined[f.Node]
-	// A lasting finding costs ever fewer probes.
-	if x.why, x.next = why, began.Add(min(max(examineEvery, f.Lasted/2), 5*time.Minute)); spared {
-		x.sitOut(lg.TargetLease)
-		why = fmt.Sprintf("%s, because %s: %s waited %v for it", lag.SetAside, why, f.Hosts[0], f.Wait.Round(time.Millisecond))
-		for _, id := range sick {
-			lg.aside[id] = why
-		}
-	}
+	x.why, x.next = why, began.Add(min(max(examineEvery, f.Lasted/2), 5*time.Minute)) // a lasting finding costs ever fewer probes
 	lg.examined[f.Node] = x
 	lg.mu.Unlock()
-	if !spared || lg.reach.targets.oust(lg.ctx, why, func(m *placement.Map) bool { return canSpare(m, sick...) }, sick...) {
+	if len(sick) > 0 {
+		lg.setAside(f.Node, sick, fmt.Sprintf("%s: %s waited %v for it", why, f.Hosts[0], f.Wait.Round(time.Millisecond)))
+	}
+}
+
+// setAside takes targets of a node down, if their slots can spare them.
+func (lg *Laggards) setAside(node rfs.NodeID, ids []rfs.TargetID, because string) {
+	allows, why := func(m *placement.Map) bool { return canSpare(m, ids...) }, lag.SetAside+", because "+because
+	if !allows(lg.State.Map()) {
+		return
+	}
+	lg.mu.Lock()
+	x := lg.examined[node]
+	x.sitOut(lg.TargetLease)
+	lg.examined[node] = x
+	for _, id := range ids {
+		lg.aside[id] = why
+	}
+	lg.mu.Unlock()
+	if lg.reach.targets.oust(lg.ctx, why, allows, ids...) {
 		return
 	}
 	lg.mu.Lock()
 	defer lg.mu.Unlock()
-	for _, id := range sick {
-		lg.readmit(id, f.Node)
+	for _, id := range ids {
+		lg.readmit(id, node)
 	}
 }
 
@@ -230,7 +243,8 @@ func (lg *Laggards) review(m *placement.Map, node rfs.NodeID) {
 	if x.review = (time.Time{}); len(well) > 0 {
 		x.review = time.Now().Add(firstBar / 2 * lg.TargetLease)
 		sick := slices.Clone(well)
-		if !slices.ContainsFunc(well, lg.isAsideForLink) || lg.hasMendedLink(m, well) {
+		isCut := slices.ContainsFunc(lg.cuts(), func(c cut) bool { return c.touches(node) })
+		if !isCut && (!slices.ContainsFunc(well, lg.isAsideForLink) || lg.hasMendedLink(m, well)) {
 			sick = lg.slowDisks(m, sick, false)
 		}
 		well = slices.DeleteFunc(well, func(id rfs.TargetID) bool { return slices.Contains(sick, id) })
@@ -270,7 +284,7 @@ func (lg *Laggards) Suspects(node rfs.NodeID) bool {
 
 func (lg *Laggards) isAsideForLink(id rfs.TargetID) bool {
 	why := lg.whyDown(id)
-	return strings.Contains(why, badLink) || strings.Contains(why, badPaths)
+	return strings.Contains(why, badLink) || strings.Contains(why, badPaths) || strings.Contains(why, badPeers)
 }
 
 // slowDisks probes the disks of some targets, and deletes those from the list that pass.

@@ -313,12 +313,12 @@ func TestASilentReaderHoldsUpNoJob(t *testing.T) {
 }
 
 func TestASickPathBetweenServersIsNamed(t *testing.T) {
-	for _, name := range []string{"servers_cut", "path_slow"} {
+	for _, name := range variants("path_slow", "servers_cut") {
 		t.Run(name, func(t *testing.T) {
 			tellOfWard(t, func(w *ward) {
 				a, b := w.victim(0), w.victim(int(usualScheme.K)) // b leads a slot
 				if name == "servers_cut" {
-					w.c.net.Cut(a.name, b.name, time.Hour)
+					w.c.net.Cut(a.name, b.name, 35*targetLease)
 				} else {
 					w.c.net.ThrottlePath(b.name, a.name, trickle/20)
 				}
@@ -326,7 +326,15 @@ func TestASickPathBetweenServersIsNamed(t *testing.T) {
 					w.c.net.Cut(a.name, d.name, 2*targetLease)
 				}
 				time.Sleep(2 * targetLease)
-				w.named(name, a.name, b.name)
+				if w.named(name, a.name, b.name); name == "path_slow" {
+					w.wantUp(targets)
+					return
+				}
+				w.named("set aside", "another server")
+				w.endJobs()
+				time.Sleep(15 * targetLease)
+				w.wantUp(targets - 1)
+				time.Sleep(30 * targetLease) // the path is mended
 				w.wantUp(targets)
 			})
 		})
