@@ -203,6 +203,7 @@ func (s *Server) measurePath(m *placement.Map, to linkprobe.End) *lag.Report {
 	}
 	probes := linkprobe.Prober{Transport: s.peers.T, Arena: s.opts.Background}
 	took, usual := probes.Compare(s.ctx, []linkprobe.End{to}, others, lag.LeastWait)
+	s.log.Debug("path measured", "to", to.Addr.Address, "took", took, "usual", usual)
 	if usual == 0 || took < lag.Factor*usual {
 		return nil
 	}

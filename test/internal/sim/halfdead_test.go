@@ -325,13 +325,16 @@ func TestASickPathBetweenServersIsNamed(t *testing.T) {
 				for _, d := range w.c.metas { // a has to compare its stripes afterwards
 					w.c.net.Cut(a.name, d.name, 2*targetLease)
 				}
-				time.Sleep(2 * targetLease)
+				time.Sleep(2*targetLease - stepPause/2)
+				w.endJobs() // or their next writes could leave nothing to copy
+				if name == "path_slow" {
+					time.Sleep(10 * time.Second) // so few bytes take the path that only a flush may be late
+				}
 				if w.named(name, a.name, b.name); name == "path_slow" {
 					w.wantUp(targets)
 					return
 				}
 				w.named("set aside", "another server")
-				w.endJobs()
 				time.Sleep(15 * targetLease)
 				w.wantUp(targets - 1)
 				time.Sleep(30 * targetLease) // the path is mended
