@@ -445,6 +445,27 @@ func testADiskDiesWhileItIsIdle(t *testing.T, options formatOptions) {
 }
 
 // The disk may be full although the target is not.
+func TestStatDoesNotWaitForANewSegment(t *testing.T) {
+	d := vfs.NewDisk(0)
+	s := storetest.Open(t, format1(d))
+	before, err := s.Stat()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var asked atomic.Bool
+	d.OnOp(func(op vfs.Op, _ string) {
+		if op == vfs.OpTruncate {
+			_, err := s.Stat()
+			asked.Store(err == nil)
+		}
+	})
+	err = putFull(s, 0, 1<<20)
+	d.OnOp(nil)
+	if after, _ := s.Stat(); err != nil || !asked.Load() || after.Segments == before.Segments {
+		t.Errorf("%d segments, then %d; answered meanwhile: %v; %v", before.Segments, after.Segments, asked.Load(), err)
+	}
+}
+
 func TestDiskFull(t *testing.T) { eachFormat(t, testDiskFull) }
 
 func testDiskFull(t *testing.T, options formatOptions) {

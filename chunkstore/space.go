@@ -53,7 +53,9 @@ func (s *Store) takeExtent(payload, recLen int, privileged bool) (space.Extent, 
 	}
 	var err error
 	if !ok && int64(len(*s.segs.Load())+1)*s.id.SegmentSize <= s.capacity {
+		s.growing.Store(true)
 		err = s.addSegment(s.alloc.Aligned())
+		s.growing.Store(false)
 		s.noNewSegment = err != nil
 		e, ok = s.alloc.Take(n, lane)
 	}
@@ -142,10 +144,14 @@ type Usage struct {
 // MinAvail is the default of Options.MinAvail on a disk of that size.
 func MinAvail(disk vfs.Usage) int64 { return min(disk.Total/100, 256<<20) }
 
-// Stat returns the space of the target.
+// Stat returns the space of the target. It repeats its last result while a new segment waits for the disk, so that one
+// slow disk does not delay the heartbeat of a whole server.
 func (s *Store) Stat() (Usage, error) {
 	if err := s.usable(); err != nil {
 		return Usage{}, err
+	}
+	if last := s.lastUsage.Load(); last != nil && s.growing.Load() {
+		return *last, nil
 	}
 	disk, err := s.o.FS.Usage(s.o.Dir)
 	if err != nil {
@@ -165,5 +171,6 @@ func (s *Store) Stat() (Usage, error) {
 	s.dropMu.Lock()
 	u.Pending, u.Held = s.pending, s.heldBytes
 	s.dropMu.Unlock()
+	s.lastUsage.Store(&u)
 	return u, nil
 }

@@ -190,6 +190,10 @@ type Store struct {
 	sinceProbe   int64 // bytes allocated since the disk's free space was last checked
 	diskFull     bool  // the last check found less than MinAvail free
 	noNewSegment bool  // adding a segment has failed since the last Sync
+
+	growing   atomic.Bool           // a holder of allocMu adds a segment
+	lastUsage atomic.Pointer[Usage] // of Stat
+
 	// segs is replaced when a segment is added, under allocMu.
 	segs atomic.Pointer[[]*segment]
 
