@@ -46,7 +46,7 @@ func (f *Facts) Checks() (all []Check) {
 	}{
 		{"fuse", f.fuse}, {"mounts", f.mounts}, {"configuration", f.configuration}, {"keys", f.keys}, {"rdma", f.rdma}, {"memlock", f.memlock},
 		{"metadata", f.metadata}, {"clocks", f.clocks}, {"versions", f.versions}, {"links", f.links}, {"mtu", f.mtu},
-		{"disks", f.disks}, {"discards", f.discards}, {"cluster", f.cluster},
+		{"disks", f.disks}, {"discards", f.discards}, {"waits", f.waits}, {"cluster", f.cluster},
 	} {
 		if c := x.check(); c != nil {
 			c.Name = x.name
@@ -242,6 +242,21 @@ func (f *Facts) mtu() *Check {
 		return fine("%s", strings.Join(all, ", "))
 	}
 	return found(health.Warning, "give them one MTU, unless they are different networks", "the interfaces to the nodes differ: %s", strings.Join(all, ", "))
+}
+
+// waits reports a half-dead link or disk, unless the check of the cluster does. Its remedy says which node to drain.
+func (f *Facts) waits() *Check {
+	if !f.answered() {
+		return nil
+	}
+	i := slices.IndexFunc(f.Status.Problems, func(p health.Problem) bool {
+		return slices.Contains([]string{"path_slow", "client_slow", "server_slow", "servers_cut"}, p.Name)
+	})
+	if i <= 0 {
+		return nil
+	}
+	p := f.Status.Problems[i]
+	return found(p.Severity, p.Remedy, "%s", p.Text)
 }
 
 func (f *Facts) cluster() *Check {

@@ -79,6 +79,17 @@ func TestEachFaultHasItsCheck(t *testing.T) {
 	}
 }
 
+func TestNoOtherProblemHidesWhichNodeToDrain(t *testing.T) {
+	slow := health.Problem{Severity: health.Warning, Name: "path_slow", Remedy: "drain node7"}
+	for _, all := range [][]health.Problem{{slow}, {{Severity: health.Warning, Name: "node_unreachable"}, slow}} {
+		f, shown := healthy(), new(strings.Builder)
+		f.Status.Problems = all
+		if Show(shown, f.Checks()); strings.Count(shown.String(), slow.Remedy) != 1 {
+			t.Errorf("want the remedy once:\n%s", shown)
+		}
+	}
+}
+
 func TestWhatAKernelLacksIsNamed(t *testing.T) {
 	for release, want := range map[string]int{"4.18.0-553.el8_10.x86_64": 4, "5.14.0-427.el9.aarch64+64k": 2, "6.6.1": 1, "6.12.0": 0, "7.0": 0} {
 		if text := (&Facts{Kernel: release}).fuse().Text; strings.Count(text, "before") != want {
