@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 )
 
 // A call must not wait for `rfs job limit` while its thread holds something that other users need. The kernel locks a
@@ -18,7 +19,8 @@ import (
 // locks any, and must ask for them, because it may cache no reply to a thread in debt. That GETATTR is the first request
 // of its system call, or follows the LOOKUP that has found the directory. A wrong guess costs only time.
 //
-// A READ for the page cache has its pages locked. It does not wait while another user has the file open.
+// A READ for the page cache has its pages locked. It does not wait while another user has the file open. A WRITE has
+// the file locked, and does not wait while another user has it open for writing.
 
 // debtors follows the threads whose requests are limited. The zero value is ready.
 type debtors struct {
@@ -35,7 +37,7 @@ type debtor struct {
 
 const (
 	// A system call sends fewer than longestCall requests under its locks. A thread that has not waited for that many
-	// makes calls that change nothing, and waits in any GETATTR. After maxAhead, as in a long listing, it waits anywhere.
+	// makes calls that change nothing, and waits in any GETATTR. After maxAhead it waits anywhere. A listing does not count.
 	longestCall, maxAhead = 16, 24
 	// maxDebtors bounds the entries, since nothing tells of a thread's end.
 	maxDebtors = 1 << 14
@@ -57,7 +59,7 @@ func underLock(op string) (holds, keeps bool) {
 // MayOwe implements fair.Debtor.
 func (c *call) MayOwe() bool {
 	holds, _ := underLock(c.op)
-	return holds || c.fills != nil && c.fills.users.several.Load()
+	return holds || c.sharers != nil && c.sharers.several.Load()
 }
 
 // payDebt begins a call, and waits if the caller is in debt and holds no lock.
@@ -83,7 +85,7 @@ func (ds *debtors) isDue(c *call) bool {
 	due := c.op == "getattr" && (!d.inCall || d.found == c.node || d.requests >= longestCall) || holds && d.requests >= maxAhead
 	if due || !c.owes {
 		d.requests = 0
-	} else if holds {
+	} else if holds && c.op != "readdir" && c.op != "readdirplus" {
 		d.requests++
 	}
 	ds.threads[c.pid] = debtor{inCall: keeps, requests: d.requests}
@@ -113,7 +115,13 @@ type fileUsers struct {
 	others  map[uint32]int // handles by user
 }
 
-// add counts a handle that is opened (1) or closed (-1).
+// countUser counts a handle that is opened (1) or closed (-1).
+func (f *keptFile) countUser(h *file, n int) {
+	if f.users.add(h.opener, n); h.access != unix.O_RDONLY {
+		f.writers.add(h.opener, n)
+	}
+}
+
 func (u *fileUsers) add(uid uint32, n int) {
 	if u.handles == 0 && len(u.others) == 0 {
 		u.first = uid

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 
 	"rfs/internal/base/fair"
 	"rfs/raftmeta/attr"
@@ -28,7 +29,8 @@ func TestAThreadPaysItsDebtOutsideTheLocksOfTheKernel(t *testing.T) {
 		"a directory": "getattr:A! lookup:C lookup:g getattr:A getattr:B getattr:C rename:A",
 		"create":      "getattr:A! lookup:f getattr:A create:A write:f flush:f getattr:A!",
 		"misses":      strings.Repeat("lookup:f getattr:A ", longestCall/2) + "lookup:f getattr:A!",
-		"a listing":   strings.Repeat("readdir:A ", maxAhead) + "readdir:A!",
+		"a listing":   strings.Repeat("readdir:A ", 2*maxAhead) + "getattr:A!",
+		"no walk":     strings.Repeat("setattr:f ", maxAhead) + "setattr:f!",
 	} {
 		fs, meta := newFileSystem(t.Context(), Config{}), new(indebted)
 		fs.limited.meta = meta
@@ -51,14 +53,28 @@ func TestPagesDoNotWaitWhileAnotherUserHasTheFileOpen(t *testing.T) {
 	handles := []*file{{opener: 1}, {opener: 1}, {opener: 2}, {opener: 2}}
 	for i, h := range handles {
 		fs.kept.open(5, h, 0, 0)
-		if got := (&call{op: "read", fills: h.kept}).MayOwe(); got != (i >= 2) {
+		if got := (&call{op: "read", sharers: &h.kept.users}).MayOwe(); got != (i >= 2) {
 			t.Errorf("after open %d: %v", i, got)
 		}
 	}
 	for i, h := range handles {
 		fs.kept.beginClose(h)
-		if got := (&call{op: "read", fills: h.kept}).MayOwe(); got != (i == 0) {
+		if got := (&call{op: "read", sharers: &h.kept.users}).MayOwe(); got != (i == 0) {
 			t.Errorf("after close %d: %v", i, got)
 		}
+	}
+}
+
+func TestAWriteDoesNotWaitWhileAnotherUserMayWrite(t *testing.T) {
+	fs := newFileSystem(t.Context(), Config{})
+	handles := []*file{{opener: 1, access: unix.O_WRONLY}, {opener: 2}, {opener: 2, access: unix.O_RDWR}}
+	for i, h := range handles {
+		fs.kept.open(5, h, 0, 0)
+		if got := h.kept.writers.several.Load(); got != (i == 2) {
+			t.Errorf("after open %d: %v", i, got)
+		}
+	}
+	if fs.kept.beginClose(handles[2]); handles[0].kept.writers.several.Load() {
+		t.Error("a closed handle counts")
 	}
 }

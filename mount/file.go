@@ -189,7 +189,7 @@ func (fs *fileSystem) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte, 
 	defer fs.pins.EndRead(fs.pins.BeginRead())
 	if off := int64(in.Offset); forCache {
 		defer fs.pages.buffered.endMove(fs.pages.buffered.beginMove(pageSpan{f.Inode(), off, int64(len(buf))}))
-		c.fills = f.kept
+		c.sharers = &f.kept.users
 		setOnce(&f.kept.read)
 		f.kept.notePages()
 		f.kept.habit.notePages(len(buf), f.direct)
@@ -234,6 +234,7 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 		if !c.isData { // the write-back of a mapping names no user
 			c.uid = f.opener
 		}
+		c.sharers = &f.kept.writers
 		if f.isBuffered(in) {
 			c.bytes, err = writeBuffered(c, f, in, data)
 		} else {

@@ -42,6 +42,7 @@ type keptFile struct {
 	share     atomic.Int32  // limit of watched bytes, passed to pinned.Watch.Write
 	noCaps    atomic.Uint64 // the last file.noCaps that was set since the file has such handles
 	users     fileUsers
+	writers   fileUsers
 	habit     readHabit
 	leases    leaseEnd
 	bypasses  bypasses
@@ -83,7 +84,7 @@ func (k *keptPages) open(ino rfs.InodeID, h *file, version, content uint64) bool
 			f.leases.end()
 		}
 	}
-	f.users.add(h.opener, 1)
+	f.countUser(h, 1)
 	f.opens++
 	f.leased++
 	f.found, f.content, f.version, f.forgotten = version, content, 0, false
@@ -98,7 +99,7 @@ func (k *keptPages) beginClose(h *file) {
 	if h.session == h.kept.session {
 		h.kept.leased--
 	}
-	h.kept.users.add(h.opener, -1)
+	h.kept.countUser(h, -1)
 	if !h.direct {
 		h.kept.cached.Add(-1)
 	}

@@ -49,7 +49,7 @@ type call struct {
 	isData    bool                    // a READ or WRITE that a bandwidth limit may delay
 	byRing    bool                    // it came through a ring, not through FUSE
 	owes      bool                    // its user or job was in debt when it began (debts.go)
-	fills     *keptFile               // the file whose cached pages a READ fills; or nil
+	sharers   *fileUsers              // those who need the pages or the file that the kernel has locked; or nil
 	retry     *retry                  // the thread's retry, whose clock this call has paused; or nil
 	owner     uint64                  // the process's lock owner number; 0 if unknown
 	waits     atomic.Pointer[waiting] // nil until the call first waits or ends
