@@ -1,6 +1,8 @@
 package server
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -26,8 +28,8 @@ import (
 const (
 	// A call is late after lateCall. A flush may take longer on a healthy disk.
 	lateCall, lateSync = time.Second, 5 * time.Second
-	// measureEvery bounds the load that probes put on a path.
-	measureEvery = 15 * lag.Round
+	// A path is measured at most every measureEvery. After a measurement of lag.LeastWait it rests for longer.
+	measureEvery, measureSlowEvery = 2 * lag.Round, 15 * lag.Round
 	// measuredAtOnce bounds the paths that are measured at a time.
 	measuredAtOnce = 4
 )
@@ -44,20 +46,30 @@ type Paths struct {
 // A path leads to one node. Paths.mu guards it.
 type path struct {
 	target   rfs.TargetID // of the last call
-	due      time.Time    // when the node must have answered some call; zero if none waits
+	dues     []time.Time  // when each call that waits will be late
 	answered time.Time
 	suspect  time.Time // since when; zero if it is not
 
 	measuring bool
-	measured  time.Time
-	slow      *lag.Report // what that has found
+	measured  time.Time  // when the last measurement ended
+	found     lag.Report // its times
 }
 
-// begin notes a call, and returns the argument for end.
-func (ps *Paths) begin(node rfs.NodeID, target rfs.TargetID, op wire.Op) (due time.Time) {
-	if due = time.Now().Add(lateCall); op == wire.OpSync {
-		due = time.Now().Add(lateSync)
+func (p *path) isSlow() bool { return p.found.Usual > 0 && p.found.Wait >= lag.Factor*p.found.Usual }
+
+// dueOf returns when a call that begins now is late. It returns zero for a SYNC that waits for the target's next flush.
+func dueOf(op wire.Op, hdr []byte) time.Time {
+	if op != wire.OpSync {
+		return time.Now().Add(lateCall)
 	}
+	if c, err := wire.DecodeCommon(hdr); err == nil && c.Flags&wire.FlagLater != 0 {
+		return time.Time{}
+	}
+	return time.Now().Add(lateSync)
+}
+
+// begin notes a call.
+func (ps *Paths) begin(node rfs.NodeID, target rfs.TargetID, due time.Time) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	if ps.to == nil {
@@ -68,10 +80,9 @@ func (ps *Paths) begin(node rfs.NodeID, target rfs.TargetID, op wire.Op) (due ti
 		p = new(path)
 		ps.to[node] = p
 	}
-	if p.target = target; p.due.IsZero() || due.Before(p.due) {
-		p.due = due
+	if p.target = target; !due.IsZero() {
+		p.dues = append(p.dues, due)
 	}
-	return due
 }
 
 func (ps *Paths) end(node rfs.NodeID, due time.Time, err error) {
@@ -81,7 +92,11 @@ func (ps *Paths) end(node rfs.NodeID, due time.Time, err error) {
 	if err == nil {
 		p.answered = now
 	}
-	if p.due = (time.Time{}); p.suspect.IsZero() && (now.After(due) || err != nil && !errors.Is(err, context.Canceled)) {
+	if i := slices.Index(p.dues, due); i >= 0 {
+		p.dues = slices.Delete(p.dues, i, i+1)
+	}
+	late, failed := !due.IsZero() && now.After(due), err != nil && !errors.Is(err, context.Canceled)
+	if p.suspect.IsZero() && (late || failed) {
 		p.suspect = now
 	}
 }
@@ -90,9 +105,13 @@ func (ps *Paths) end(node rfs.NodeID, due time.Time, err error) {
 type suspicion struct {
 	path
 	live *path
+
+	report lag.Report // zero if nothing is known against the path
+	isOpen bool       // its node is up, and not cut off
 }
 
-// beginRound returns the suspects. It returns false if another server has the round, or has just had it.
+// beginRound returns the suspects, first those that were measured longest ago. It returns false if another server has
+// the round, or has just had it.
 func (ps *Paths) beginRound() (all []suspicion, ok bool) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -102,44 +121,49 @@ func (ps *Paths) beginRound() (all []suspicion, ok bool) {
 	}
 	ps.examining = true
 	for _, p := range ps.to {
-		if !p.due.IsZero() && now.After(p.due) && p.suspect.IsZero() {
-			p.suspect, p.due = p.due.Add(-lateCall), time.Time{}
+		if i := slices.IndexFunc(p.dues, now.After); i >= 0 && p.suspect.IsZero() {
+			p.suspect = p.dues[i]
+			p.dues = slices.DeleteFunc(p.dues, now.After)
 		}
 		if !p.suspect.IsZero() {
-			all = append(all, suspicion{*p, p})
+			all = append(all, suspicion{path: *p, live: p})
 		}
 	}
+	slices.SortFunc(all, func(a, b suspicion) int {
+		return cmp.Or(a.measured.Compare(b.measured), bytes.Compare(a.target[:], b.target[:]))
+	})
 	return all, true
 }
 
-// endRound clears the suspects about which there is no report, and no measurement under way or due.
-func (ps *Paths) endRound(all []suspicion, reports []lag.Report) {
+// endRound clears the suspects that are down, or have passed a measurement. It returns the paths that the caller is
+// to measure. Each of these takes a call of endMeasuring.
+func (ps *Paths) endRound(all []suspicion) (toMeasure []suspicion) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	for i, x := range all {
-		if p := x.live; reports[i].Wait == 0 && !p.measuring && p.measured.Equal(x.measured) && ps.measuring < measuredAtOnce {
+	for _, x := range all {
+		p, rest := x.live, measureEvery
+		if p.found.Wait >= lag.LeastWait {
+			rest = measureSlowEvery
+		}
+		switch {
+		case p.measuring || !p.measured.Equal(x.measured): // the next round has the result
+		case x.report.Wait == 0 && !x.isOpen:
+			p.suspect, p.found = time.Time{}, lag.Report{}
+		case x.report.Wait == 0 && p.measured.After(p.suspect):
 			p.suspect = time.Time{}
+		case x.isOpen && time.Since(p.measured) >= rest && ps.measuring < measuredAtOnce:
+			p.measuring, toMeasure = true, append(toMeasure, x)
+			ps.measuring++
 		}
 	}
 	ps.examining, ps.examined = false, time.Now()
+	return toMeasure
 }
 
-// beginMeasuring reports whether the caller is to measure a path. It must then call endMeasuring.
-func (ps *Paths) beginMeasuring(p *path) bool {
+func (ps *Paths) endMeasuring(p *path, found lag.Report) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	if p.measuring || time.Since(p.measured) < measureEvery || ps.measuring == measuredAtOnce {
-		return false
-	}
-	p.measuring = true
-	ps.measuring++
-	return true
-}
-
-func (ps *Paths) endMeasuring(p *path, slow *lag.Report) {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	p.measuring, p.measured, p.slow = false, time.Now(), slow
+	p.measuring, p.measured, p.found = false, time.Now(), found
 	ps.measuring--
 }
 
@@ -151,61 +175,63 @@ func (s *Server) watchPaths(to lag.Leader) {
 		if !ok {
 			continue
 		}
-		reports := make([]lag.Report, len(all))
+		m := s.cmap.Load()
 		_ = parallel.For(len(all), len(all), func(i int) error {
-			reports[i] = s.examinePath(&all[i])
+			s.examinePath(m, &all[i])
 			return nil
 		})
-		s.paths.endRound(all, reports)
-		lag.Send(s.ctx, to, lag.Round, slices.DeleteFunc(reports, func(r lag.Report) bool { return r.Wait == 0 }))
-	}
-}
-
-// examinePath returns the zero Report if nothing is known against the path.
-func (s *Server) examinePath(x *suspicion) lag.Report {
-	m := s.cmap.Load()
-	n := m.NodeOf(x.target)
-	if n == nil || !m.IsUp(x.target) {
-		return lag.Report{}
-	}
-	if time.Since(x.answered) > lateCall && s.isCutFrom(n) {
-		return lag.Report{Target: x.target, Wait: time.Since(x.suspect), Server: s.opts.Node.Name}
-	}
-	if s.paths.beginMeasuring(x.live) {
-		s.wg.Go(func() { s.paths.endMeasuring(x.live, s.measurePath(m, linkprobe.End{Target: x.target, Addr: n.Addr})) })
-	}
-	if x.slow == nil || time.Since(x.measured) > 2*measureEvery {
-		return lag.Report{}
-	}
-	return *x.slow
-}
-
-// isCutFrom reports whether a node takes no connection. An old one may only be busy.
-func (s *Server) isCutFrom(n *placement.Node) bool {
-	ctx, cancel := context.WithTimeout(s.ctx, lag.Round)
-	defer cancel()
-	conn, err := s.peers.T.Dial(ctx, n.Addr)
-	if err == nil {
-		_ = conn.Close()
-	}
-	return err != nil
-}
-
-// measurePath returns a report if the path is slow, or nil.
-func (s *Server) measurePath(m *placement.Map, to linkprobe.End) *lag.Report {
-	others := func(yield func(linkprobe.End) bool) {
-		for i := range m.Targets {
-			t := &m.Targets[i]
-			if t.State == placement.Up && t.Node != s.opts.Node.ID && !yield(linkprobe.End{Target: t.ID, Addr: m.NodeOf(t.ID).Addr}) {
-				return
+		for _, x := range s.paths.endRound(all) {
+			s.wg.Go(func() { s.paths.endMeasuring(x.live, s.measurePath(m, x.target)) })
+		}
+		var reports []lag.Report
+		for _, x := range all {
+			if x.report.Wait > 0 {
+				reports = append(reports, x.report)
 			}
 		}
+		lag.Send(s.ctx, to, lag.Round, reports)
 	}
-	probes := linkprobe.Prober{Transport: s.peers.T, Arena: s.opts.Background}
-	took, usual := probes.Compare(s.ctx, []linkprobe.End{to}, others, lag.LeastWait)
-	s.log.Debug("path measured", "to", to.Addr.Address, "took", took, "usual", usual)
-	if usual == 0 || took < lag.Factor*usual {
-		return nil
+}
+
+// examinePath sets report and isOpen.
+func (s *Server) examinePath(m *placement.Map, x *suspicion) {
+	switch n := m.NodeOf(x.target); {
+	case n == nil || !m.IsUp(x.target):
+	case time.Since(x.answered) > lateCall && s.isCutFrom(n, x.target):
+		x.report = lag.Report{Target: x.target, Wait: time.Since(x.suspect), Server: s.opts.Node.Name}
+	case x.isSlow():
+		x.report, x.isOpen = x.found, true
+	default:
+		x.isOpen = true
 	}
-	return &lag.Report{Target: to.Target, Wait: took, Usual: usual, Server: s.opts.Node.Name}
+}
+
+// isCutFrom reports whether a node takes no new connection, and does not answer on the old one either. The old one may
+// only be busy, and a new one may need seconds to fall back from RDMA to TCP.
+func (s *Server) isCutFrom(n *placement.Node, target rfs.TargetID) bool {
+	ctx, cancel := context.WithTimeout(s.ctx, lag.Round)
+	defer cancel()
+	answers := make(chan error, 2)
+	s.wg.Go(func() { answers <- linkprobe.Knock(ctx, s.peers.T, n.Addr) })
+	s.wg.Go(func() {
+		c, err := s.peers.Conn(ctx, n.Addr)
+		if err == nil {
+			_, err = c.Call(ctx, wire.OpTargetStat, wire.AppendCommon(nil, &wire.Common{Target: target}), nil, nil)
+		}
+		answers <- err
+	})
+	for range cap(answers) {
+		if <-answers == nil {
+			return false
+		}
+	}
+	return true
+}
+
+// measurePath returns the times of a path and of others.
+func (s *Server) measurePath(m *placement.Map, to rfs.TargetID) lag.Report {
+	probes := linkprobe.Prober{Transport: s.peers.T, Arena: s.opts.Background, Self: s.opts.Node.ID}
+	took, usual := probes.Compare(s.ctx, m, []rfs.TargetID{to}, lag.LeastWait)
+	s.log.Debug("path measured", "to", m.NodeOf(to).Name, "took", took, "usual", usual)
+	return lag.Report{Target: to, Wait: took, Usual: usual, Server: s.opts.Node.Name}
 }

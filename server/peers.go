@@ -24,7 +24,8 @@ func (s *Server) send(ctx context.Context, m *placement.Map, t rfs.TargetID, op 
 		return transport.Reply{}, fmt.Errorf("not in the map of epoch %d: %w", m.Epoch, rfs.ErrUnavailable)
 	}
 	var rep transport.Reply
-	due := s.paths.begin(n.ID, t, op)
+	due := dueOf(op, hdr)
+	s.paths.begin(n.ID, t, due)
 	c, err := s.peers.Conn(ctx, n.Addr)
 	if err == nil {
 		rep, err = c.Call(ctx, op, hdr, src, dst)

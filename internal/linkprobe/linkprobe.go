@@ -5,11 +5,12 @@ package linkprobe
 import (
 	"cmp"
 	"context"
-	"iter"
+	"encoding/binary"
 	"slices"
 	"time"
 
 	"rfs"
+	"rfs/placement"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -23,25 +24,20 @@ const (
 	tries = 3
 )
 
-// An End is a target, with the address of its node.
-type End struct {
-	Target rfs.TargetID
-	Addr   transport.Addr
-}
-
 // A Prober sends probes.
 type Prober struct {
 	Transport transport.Transport
 	Arena     interface {
 		Get(ctx context.Context, n int) (transport.Buf, error)
 	}
+	Self rfs.NodeID // is left out of comparisons; it may be zero
 }
 
 // Compare returns the best time of some probes of the targets of one node. Unless that is below enough, it also returns
-// the median for the first few other nodes of all. A result is 0 if nothing could be measured.
-func (p Prober) Compare(ctx context.Context, suspects []End, all iter.Seq[End], enough time.Duration) (took, usual time.Duration) {
+// the median for a few other nodes that are up. A result is 0 if nothing could be measured.
+func (p Prober) Compare(ctx context.Context, m *placement.Map, suspects []rfs.TargetID, enough time.Duration) (took, usual time.Duration) {
 	for i := 0; i < tries && len(suspects) > 0 && (took == 0 || took >= enough); i++ {
-		if d := p.time(ctx, suspects[i%len(suspects)]); d > 0 {
+		if d := p.time(ctx, m, suspects[i%len(suspects)]); d > 0 {
 			took = min(cmp.Or(took, d), d)
 		}
 	}
@@ -49,13 +45,11 @@ func (p Prober) Compare(ctx context.Context, suspects []End, all iter.Seq[End], 
 		return took, 0
 	}
 	var others []time.Duration
-	tried := []transport.Addr{suspects[0].Addr}
-	for x := range all {
-		if slices.Contains(tried, x.Addr) {
-			continue
-		}
-		if tried, others = append(tried, x.Addr), append(others, p.time(ctx, x)); len(others) == tries {
-			break
+	tried := []rfs.NodeID{p.Self, m.Target(suspects[0]).Node}
+	first := int(binary.LittleEndian.Uint16(p.Self[:])) // so that all servers do not load the same nodes
+	for i := 0; i < len(m.Targets) && len(others) < tries; i++ {
+		if t := &m.Targets[(first+i)%len(m.Targets)]; t.State == placement.Up && !slices.Contains(tried, t.Node) {
+			tried, others = append(tried, t.Node), append(others, p.time(ctx, m, t.ID))
 		}
 	}
 	if slices.Sort(others); len(others) > 0 {
@@ -65,7 +59,11 @@ func (p Prober) Compare(ctx context.Context, suspects []End, all iter.Seq[End], 
 }
 
 // time returns how long one probe takes, or 0 if that cannot be measured, or the target refuses it.
-func (p Prober) time(ctx context.Context, to End) time.Duration {
+func (p Prober) time(ctx context.Context, m *placement.Map, to rfs.TargetID) time.Duration {
+	n := m.NodeOf(to)
+	if n == nil {
+		return 0
+	}
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 	var bufs [2]transport.Buf
@@ -78,11 +76,11 @@ func (p Prober) time(ctx context.Context, to End) time.Duration {
 		clear(b.Bytes())
 		bufs[i] = b
 	}
-	conn, err := Dial(ctx, p.Transport, to.Addr)
+	conn, err := p.Transport.Dial(ctx, FromAfar(n.Addr))
 	began, rep := time.Now(), transport.Reply{}
 	if err == nil {
 		defer conn.Close()
-		rep, err = conn.Call(ctx, wire.OpProbe, wire.AppendCommon(nil, &wire.Common{Target: to.Target}), bufs[0], bufs[1])
+		rep, err = conn.Call(ctx, wire.OpProbe, wire.AppendCommon(nil, &wire.Common{Target: to}), bufs[0], bufs[1])
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -93,7 +91,16 @@ func (p Prober) time(ctx context.Context, to End) time.Duration {
 	return time.Since(began)
 }
 
-// Dial connects to a node as other hosts do, and never by its local socket.
-func Dial(ctx context.Context, t transport.Transport, a transport.Addr) (transport.Conn, error) {
-	return t.Dial(ctx, transport.Addr{Network: a.Network, Address: a.Address})
+// FromAfar returns the address that other hosts use. It lacks the local socket.
+func FromAfar(a transport.Addr) transport.Addr {
+	return transport.Addr{Network: a.Network, Address: a.Address}
+}
+
+// Knock opens a new connection, and closes it. It returns the error of the dial.
+func Knock(ctx context.Context, t transport.Transport, a transport.Addr) error {
+	conn, err := t.Dial(ctx, a)
+	if err == nil {
+		_ = conn.Close()
+	}
+	return err
 }

@@ -139,10 +139,16 @@ func pair(a, b string) [2]string {
 
 // Cut stops all streams between two hosts for a time. Bytes that are sent meanwhile arrive afterwards.
 func (n *Network) Cut(a, b string, d time.Duration) {
+	n.CutOneWay(a, b, d)
+	n.CutOneWay(b, a, d)
+}
+
+// CutOneWay is Cut for the bytes from one host to another.
+func (n *Network) CutOneWay(from, to string, d time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if until := time.Now().Add(d); until.After(n.cuts[pair(a, b)]) {
-		n.cuts[pair(a, b)] = until
+	if until, way := time.Now().Add(d), [2]string{from, to}; until.After(n.cuts[way]) {
+		n.cuts[way] = until
 	}
 }
 
@@ -172,7 +178,7 @@ func (n *Network) Up() (out []*Host) {
 // delay picks the arrival time of a message from one host to another. mu is held.
 func (n *Network) delay(from, to string) time.Time {
 	at := time.Now()
-	if until := n.cuts[pair(from, to)]; until.After(at) {
+	if until := n.cuts[[2]string{from, to}]; until.After(at) {
 		at = until
 	}
 	if n.rng == nil {

@@ -30,7 +30,10 @@ func (s *target) paceOf(op wire.Op) *pace {
 // reportLags tells the metadata leader in each round which targets are slow, if any are.
 func (ts *Targets) reportLags(to lag.Leader) {
 	var samples []lag.Sample
-	for pause.For(ts.work.Ctx, lag.Round) {
+	for round := 1; pause.For(ts.work.Ctx, lag.Round); round++ {
+		if round%int(lag.MissEvery/lag.Round) == 0 {
+			ts.reportMisses(to)
+		}
 		ts.reportSilent()
 		all := ts.slowRails()
 		for kind := range allPaces {

@@ -19,6 +19,8 @@ import (
 const (
 	// Round is the interval at which a client compares its targets.
 	Round = 2 * time.Second
+	// MissEvery is the interval at which a client tries the nodes that were silent, and have gone down.
+	MissEvery = 5 * Round
 	// A part lags if it takes Factor times as long as its peers, and at least LeastWait.
 	Factor    = 10
 	LeastWait = 250 * time.Millisecond
@@ -44,6 +46,7 @@ type Report struct {
 	Wait   time.Duration `json:"wait_ns"`
 	Usual  time.Duration `json:"usual_ns"` // the same for other targets; 0 if the client has used none
 
+	Missed bool   `json:"missed,omitempty"` // instead: the target is down, and the client still gets no connection to its node
 	Rail   string `json:"rail,omitempty"`   // instead: the client avoids this rail to the target's node
 	Server string `json:"server,omitempty"` // the name of a storage node that reports in place of a client; without Usual it is cut off
 }

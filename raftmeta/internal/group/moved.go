@@ -9,6 +9,7 @@ import (
 
 	"rfs/internal/base/parallel"
 	"rfs/internal/base/pause"
+	"rfs/internal/linkprobe"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -174,7 +175,7 @@ func (g *Group) whoIsAt(a transport.Addr) (attr.Member, error) {
 // statusAt returns the status of this group's replica at an address, or nil. It avoids the local socket, at which a
 // replica of this host answers whatever its address is.
 func (g *Group) statusAt(a transport.Addr) (*metapb.ReplicaStatus, error) {
-	s, err := g.askStatus(g.ctx, transport.Addr{Network: a.Network, Address: a.Address})
+	s, err := g.askStatus(g.ctx, linkprobe.FromAfar(a))
 	if err != nil || attr.UUIDFrom(s.GetCluster()) != g.self.Load().cluster {
 		return nil, err
 	}

@@ -19,9 +19,11 @@ type cut struct{ from, to rfs.NodeID }
 
 func (c cut) touches(node rfs.NodeID) bool { return c.from == node || c.to == node }
 
+func isCut(f lag.Finding) bool { return f.Servers && f.Usual == 0 }
+
 func cutsOf(m *placement.Map, all []lag.Finding) (cuts []cut) {
 	for _, f := range all {
-		for i := 0; f.Servers && f.Usual == 0 && i < len(m.Nodes); i++ {
+		for i := 0; isCut(f) && i < len(m.Nodes); i++ {
 			if slices.Contains(f.Hosts, m.Nodes[i].Name) {
 				cuts = append(cuts, cut{m.Nodes[i].ID, f.Node})
 			}
@@ -48,8 +50,8 @@ func (lg *Laggards) goAroundCuts() {
 		if isCommon && len(ids) > 0 && canSpare(m, ids...) {
 			// The lease decides if either end is dead.
 			other := targetsOn(m, lasting[0].to, m.IsUp)
-			if len(other) > 0 && lg.reach.awaitHeartbeat(lg.ctx, other[0]) && lg.reach.awaitHeartbeat(lg.ctx, ids[0]) {
-				lg.setAside(node, ids, badPeers)
+			if len(other) > 0 && lg.reach.awaitHeartbeat(lg.ctx, other[0], ids[0]) {
+				lg.setAside(node, ids, reason{badPeers, true})
 			}
 			return
 		}

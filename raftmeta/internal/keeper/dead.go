@@ -11,8 +11,8 @@ import (
 
 	"rfs"
 	"rfs/internal/base/parallel"
+	"rfs/internal/linkprobe"
 	"rfs/placement"
-	"rfs/transport"
 )
 
 // Writers need not wait a whole lease for a daemon that was killed. When its heartbeat is overdue, the leader dials
@@ -72,11 +72,7 @@ func (ts *Targets) overdue(m *placement.Map) map[rfs.NodeID][]rfs.TargetID {
 
 // refuses reports whether a connection to the address fails with ECONNREFUSED.
 func (ts *Targets) refuses(ctx context.Context, at placement.Addr) bool {
-	conn, err := ts.Transport.Dial(ctx, transport.Addr{Network: at.Network, Address: at.Address})
-	if err == nil {
-		_ = conn.Close()
-	}
-	return errors.Is(err, syscall.ECONNREFUSED)
+	return errors.Is(linkprobe.Knock(ctx, ts.Transport, linkprobe.FromAfar(at)), syscall.ECONNREFUSED)
 }
 
 // membersSuffice reports whether the slots of some targets can still be written by their other members.

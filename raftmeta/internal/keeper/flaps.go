@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/observe/lag"
 	"rfs/placement"
 )
 
@@ -28,7 +27,7 @@ func (lg *Laggards) fellSilent(m *placement.Map, ids []rfs.TargetID) {
 			}
 		}
 		if lg.examined[node] = x; len(x.falls) >= maxFlaps {
-			lg.aside[id] = lag.SetAside + ", because its node keeps falling silent"
+			lg.aside[id] = reason{text: "its node keeps falling silent"}
 		}
 	}
 }

@@ -154,7 +154,7 @@ func (k *Keeper) Failures() (out []*metapb.TargetReport) {
 		if t.State == placement.Up {
 			continue
 		}
-		why := cmp.Or(k.Reach.whyDown(t.ID), k.Laggards.whyDown(t.ID))
+		why := k.Reach.withMissers(m, t, cmp.Or(k.Reach.whyDown(t.ID), k.Laggards.whyDown(t.ID)))
 		if next := k.Moves.outlook(m, t, time.Now()); next != "" {
 			why = strings.TrimPrefix(why+"; "+next, "; ")
 		}

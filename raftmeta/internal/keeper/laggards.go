@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -28,7 +27,8 @@ import (
 // The work matters because the queues of a busy cluster gather at its narrowest part, however healthy that is.
 //
 // Each slot keeps a readable member more than it needs. A target returns at once when that ends, and otherwise when it
-// has sat out its time and passes the probes. A new leader knows nothing of this, and has to find it out again.
+// has sat out its time, passes the probes, and is no longer missed (misses.go). A new leader knows nothing of this, and
+// has to find it out again.
 type Laggards struct {
 	*term
 	reach *Reach
@@ -36,12 +36,27 @@ type Laggards struct {
 	mu       sync.Mutex
 	board    lag.Board
 	examined map[rfs.NodeID]examination
-	aside    map[rfs.TargetID]string // with the reason
+	aside    map[rfs.TargetID]reason
+}
+
+// A reason says why a target is set aside.
+type reason struct {
+	text      string
+	isNetwork bool // and not its disk or its daemon
+}
+
+// String returns "" for the zero value.
+func (r reason) String() string {
+	if r.text == "" {
+		return ""
+	}
+	return lag.SetAside + ", because " + r.text
 }
 
 // An examination is what the leader last found out about a node.
 type examination struct {
 	why      string
+	stalled  bool      // several hosts had waited long for it by then
 	next     time.Time // of its targets that are up
 	review   time.Time // of those that are set aside
 	sitsOut  time.Duration
@@ -69,23 +84,24 @@ const (
 )
 
 func newLaggards(t *term, r *Reach) *Laggards {
-	return &Laggards{term: t, reach: r, examined: map[rfs.NodeID]examination{}, aside: map[rfs.TargetID]string{}}
+	return &Laggards{term: t, reach: r, examined: map[rfs.NodeID]examination{}, aside: map[rfs.TargetID]reason{}}
 }
 
 // Reported takes the encoded lag.Reports of a session, or with 0 of a storage daemon.
 func (lg *Laggards) Reported(encoded []byte, by rfs.SessionID) {
 	var reports []lag.Report
-	m, host := lg.State.Map(), lg.State.SessionName(by)
+	m, host := lg.State.Map(), hostOf(lg.State.SessionName(by))
 	if json.Unmarshal(encoded, &reports) != nil {
 		return
-	}
-	if i := strings.LastIndexByte(host, ':'); i > 0 {
-		host = host[:i]
 	}
 	lg.mu.Lock()
 	defer lg.mu.Unlock()
 	for _, r := range reports {
-		if t := m.Target(r.Target); t != nil && (host == "") != (r.Server == "") {
+		switch t := m.Target(r.Target); {
+		case t == nil || (host == "") == (r.Server == ""):
+		case r.Missed:
+			lg.reach.misses.add(t.Node, by)
+		default:
 			lg.board.Add(cmp.Or(host, r.Server), t.Node, r, time.Now())
 		}
 	}
@@ -125,19 +141,36 @@ func (lg *Laggards) findings(lasted time.Duration) []lag.Finding {
 func (lg *Laggards) pass() rest {
 	// One long wait counts as much as repeated reports, which a new leader has not heard.
 	long := slices.DeleteFunc(lg.findings(lag.Round/2), func(f lag.Finding) bool { return f.Wait < examineAfter })
-	judged := map[rfs.NodeID]bool{}
-	for _, f := range slices.Concat(lg.findings(examineAfter), long) {
-		if f.HoldsUpClients() && !judged[f.Node] && !time.Now().Before(lg.examinationOf(f.Node).next) {
+	lasting, judged := lg.findings(examineAfter), map[rfs.NodeID]bool{}
+	for _, f := range slices.Concat(lasting, long) {
+		if f.HoldsUpClients() && !judged[f.Node] && lg.isDue(&f) {
 			judged[f.Node] = true
 			lg.judge(&f)
 		}
 	}
-	lg.goAroundCuts()
+	if slices.ContainsFunc(lasting, isCut) {
+		lg.goAroundCuts()
+	}
+	lg.reach.misses.expire()
 	m := lg.State.Map()
 	for i := range m.Nodes {
 		lg.review(m, m.Nodes[i].ID)
 	}
 	return rest{least: lag.Round / 2}
+}
+
+// isDue reports whether a node is to be examined. The last result no longer holds once several hosts are stalled.
+func (lg *Laggards) isDue(f *lag.Finding) bool {
+	x := lg.examinationOf(f.Node)
+	return !time.Now().Before(x.next) || !x.stalled && !f.Busy && lg.isStalled(f.Node, time.Now().Add(-2*lag.Round))
+}
+
+// isStalled reports whether several hosts have reported a long wait for a node since a time.
+func (lg *Laggards) isStalled(node rfs.NodeID, since time.Time) bool {
+	m := lg.State.Map()
+	lg.mu.Lock()
+	defer lg.mu.Unlock()
+	return lg.board.Stalled(node, since, m.IsUp) >= lag.Several
 }
 
 func (lg *Laggards) examinationOf(node rfs.NodeID) examination {
@@ -149,6 +182,7 @@ func (lg *Laggards) examinationOf(node rfs.NodeID) examination {
 // judge examines the node of a finding, and sets its sick targets aside if their slots can spare them.
 func (lg *Laggards) judge(f *lag.Finding) {
 	began := time.Now()
+	stalled := lg.isStalled(f.Node, began.Add(-2*lag.Round))
 	sick, why := lg.examine(lg.State.Map(), f)
 	if len(sick) > 0 && !lg.reach.awaitHeartbeat(lg.ctx, sick[0]) {
 		return // the lease decides about a dead one
@@ -156,17 +190,19 @@ func (lg *Laggards) judge(f *lag.Finding) {
 	lg.Log.Info("slow targets examined", "targets", f.Targets, "work", int(lg.reach.queues.pace(f.Targets...)), "found", why)
 	lg.mu.Lock()
 	x := lg.examined[f.Node]
-	x.why, x.next = why, began.Add(min(max(examineEvery, f.Lasted/2), 5*time.Minute)) // a lasting finding costs ever fewer probes
+	x.why, x.stalled = why, stalled
+	x.next = began.Add(min(max(examineEvery, f.Lasted/2), 5*time.Minute)) // a lasting finding costs ever fewer probes
 	lg.examined[f.Node] = x
 	lg.mu.Unlock()
 	if len(sick) > 0 {
-		lg.setAside(f.Node, sick, fmt.Sprintf("%s: %s waited %v for it", why, f.Hosts[0], f.Wait.Round(time.Millisecond)))
+		text := fmt.Sprintf("%s: %s waited %v for it", why, f.Hosts[0], f.Wait.Round(time.Millisecond))
+		lg.setAside(f.Node, sick, reason{text, why != badDisk})
 	}
 }
 
 // setAside takes targets of a node down, if their slots can spare them.
-func (lg *Laggards) setAside(node rfs.NodeID, ids []rfs.TargetID, because string) {
-	allows, why := func(m *placement.Map) bool { return canSpare(m, ids...) }, lag.SetAside+", because "+because
+func (lg *Laggards) setAside(node rfs.NodeID, ids []rfs.TargetID, why reason) {
+	allows := func(m *placement.Map) bool { return canSpare(m, ids...) }
 	if !allows(lg.State.Map()) {
 		return
 	}
@@ -178,7 +214,7 @@ func (lg *Laggards) setAside(node rfs.NodeID, ids []rfs.TargetID, because string
 		lg.aside[id] = why
 	}
 	lg.mu.Unlock()
-	if lg.reach.targets.oust(lg.ctx, why, allows, ids...) {
+	if lg.reach.targets.oust(lg.ctx, why.String(), allows, ids...) {
 		return
 	}
 	lg.mu.Lock()
@@ -219,18 +255,12 @@ func (lg *Laggards) examine(m *placement.Map, f *lag.Finding) (sick []rfs.Target
 // isMissed reports whether several hosts go on waiting for a node that has passed the probes, and is idle. A client
 // still reports a wait that has ended within the last round, so only the round after that counts.
 func (lg *Laggards) isMissed(f *lag.Finding, isIdle func() bool) bool {
-	stalled := func(since time.Time) bool {
-		m := lg.State.Map()
-		lg.mu.Lock()
-		defer lg.mu.Unlock()
-		return lg.board.Stalled(f.Node, since, m.IsUp) >= lag.Several
-	}
 	began := time.Now()
-	if !isIdle() || !stalled(began.Add(-2*lag.Round)) || !pause.For(lg.ctx, 9*lag.Round/4) {
+	if !isIdle() || !lg.isStalled(f.Node, began.Add(-2*lag.Round)) || !pause.For(lg.ctx, 9*lag.Round/4) {
 		return false
 	}
 	// A disk that hangs has passed by refusing the probe, if an earlier one still runs.
-	return isIdle() && stalled(began.Add(lag.Round)) && len(lg.slowDisks(lg.State.Map(), slices.Clone(f.Targets), true)) == 0
+	return isIdle() && lg.isStalled(f.Node, began.Add(lag.Round)) && len(lg.slowDisks(lg.State.Map(), slices.Clone(f.Targets), true)) == 0
 }
 
 // review lets the targets of a node return that have sat out their time, and are well again.
@@ -243,8 +273,9 @@ func (lg *Laggards) review(m *placement.Map, node rfs.NodeID) {
 	if x.review = (time.Time{}); len(well) > 0 {
 		x.review = time.Now().Add(firstBar / 2 * lg.TargetLease)
 		sick := slices.Clone(well)
-		isCut := slices.ContainsFunc(lg.cuts(), func(c cut) bool { return c.touches(node) })
-		if !isCut && (!slices.ContainsFunc(well, lg.isAsideForLink) || lg.hasMendedLink(m, well)) {
+		isCutOff := slices.ContainsFunc(lg.cuts(), func(c cut) bool { return c.touches(node) })
+		forLink := slices.ContainsFunc(well, lg.isAsideForLink)
+		if !isCutOff && (!forLink || lg.reach.missers(m, node, well...) == nil && lg.hasMendedLink(m, well)) {
 			sick = lg.slowDisks(m, sick, false)
 		}
 		well = slices.DeleteFunc(well, func(id rfs.TargetID) bool { return slices.Contains(sick, id) })
@@ -283,8 +314,9 @@ func (lg *Laggards) Suspects(node rfs.NodeID) bool {
 }
 
 func (lg *Laggards) isAsideForLink(id rfs.TargetID) bool {
-	why := lg.whyDown(id)
-	return strings.Contains(why, badLink) || strings.Contains(why, badPaths) || strings.Contains(why, badPeers)
+	lg.mu.Lock()
+	defer lg.mu.Unlock()
+	return lg.aside[id].isNetwork
 }
 
 // slowDisks probes the disks of some targets, and deletes those from the list that pass.
@@ -313,15 +345,19 @@ func (lg *Laggards) barred(id rfs.TargetID, on rfs.NodeID) string {
 func (lg *Laggards) whyDown(id rfs.TargetID) string {
 	lg.mu.Lock()
 	defer lg.mu.Unlock()
-	return lg.aside[id]
+	return lg.aside[id].String()
 }
 
-// canSpare reports whether all slots of the targets would survive one more loss without them.
+// canSpare reports whether all slots of the targets would survive one more loss without them, and no other slot
+// waits for a spare.
 func canSpare(m *placement.Map, ids ...rfs.TargetID) bool {
 	for i := range m.Pools {
 		p := &m.Pools[i]
 		for j := range p.Slots {
 			s := &p.Slots[j]
+			if !m.CanWrite(p, s) && m.Live(s) >= int(p.Scheme.K) { // placement.Relieve has found none
+				return false
+			}
 			if !slices.ContainsFunc(ids, s.Names) {
 				continue
 			}

@@ -108,12 +108,14 @@ func TestWhichLaggardIsSetAside(t *testing.T) {
 func TestWhichMissedNodeIsSetAside(t *testing.T) {
 	for name, x := range map[string]struct {
 		hosts, rounds int
+		late          int // rounds before the last host reports
 		hangs, aside  bool
 	}{
-		"three hosts miss it":        {3, 20, false, true},
-		"two hosts miss it":          {2, 20, false, false},
-		"the stall is over":          {3, 2, false, false},
-		"an old probe of it is hung": {3, 20, true, false},
+		"three hosts miss it":        {3, 20, 0, false, true},
+		"the third is heard late":    {3, 20, 2, false, true},
+		"two hosts miss it":          {2, 20, 0, false, false},
+		"the stall is over":          {3, 2, 0, false, false},
+		"an old probe of it is hung": {3, 20, 0, true, false},
 	} {
 		simnet.Run(t, name, func(t *testing.T) {
 			r := newIdleRig(t)
@@ -132,13 +134,13 @@ func TestWhichMissedNodeIsSetAside(t *testing.T) {
 				by := r.must(&metapb.Command{Op: &metapb.Command_OpenSession{OpenSession: op}}).GetSession()
 				go func() {
 					for round := 0; pause.For(t.Context(), lag.Round); round++ {
-						if r.beat(0, 0); round < x.rounds {
+						if r.beat(0, 0); round < x.rounds && (i+1 < x.hosts || round >= x.late) {
 							r.Laggards.Reported(reports, rfs.SessionID(by))
 						}
 					}
 				}()
 			}
-			for range 20 {
+			for began := time.Now(); time.Since(began) < 14*time.Second; {
 				time.Sleep(r.Laggards.pass().least)
 			}
 			if up := r.st.Map().IsUp(id); up == x.aside || r.Laggards.Suspects(r.st.Map().Target(id).Node) != (x.rounds > 2) {

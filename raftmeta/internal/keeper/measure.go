@@ -23,19 +23,7 @@ const (
 
 // timeLinks compares the link of one node, which has these targets, with those of others: see linkprobe.Prober.Compare.
 func (t *term) timeLinks(m *placement.Map, ids []rfs.TargetID, enough time.Duration) (took, usual time.Duration) {
-	endOf := func(id rfs.TargetID) linkprobe.End { return linkprobe.End{Target: id, Addr: m.NodeOf(id).Addr} }
-	suspects := make([]linkprobe.End, len(ids))
-	for i, id := range ids {
-		suspects[i] = endOf(id)
-	}
-	all := func(yield func(linkprobe.End) bool) {
-		for i := range m.Targets {
-			if x := &m.Targets[i]; x.State == placement.Up && !yield(endOf(x.ID)) {
-				return
-			}
-		}
-	}
-	return linkprobe.Prober{Transport: t.Transport, Arena: t.Arena}.Compare(t.ctx, suspects, all, enough)
+	return linkprobe.Prober{Transport: t.Transport, Arena: t.Arena}.Compare(t.ctx, m, ids, enough)
 }
 
 // hasSlowDisk probes a disk. again says that it has just been slow, and may refuse because that probe still runs.
@@ -54,5 +42,5 @@ func (t *term) dialFromAfar(ctx context.Context, m *placement.Map, id rfs.Target
 	if n == nil {
 		return nil, rfs.ErrNotFound
 	}
-	return linkprobe.Dial(ctx, t.Transport, n.Addr)
+	return t.Transport.Dial(ctx, linkprobe.FromAfar(n.Addr))
 }

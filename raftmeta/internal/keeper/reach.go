@@ -22,16 +22,17 @@ import (
 //
 //	the leader cannot reach it either, at the address that clients use, before a
 //	heartbeat and after it (a daemon that was restarted sends none between),
-//	or enough clients report it for some time: all, or three. A client that misses
-//	most nodes has trouble of its own, and does not count. Nor do reports about an
-//	overloaded target: the others would have to take its load.
+//	or enough clients report it for some time: all, or three hosts. A client that
+//	misses most nodes has trouble of its own, and does not count. Nor do reports
+//	about an overloaded target: the others would have to take its load.
 //
 // The target may register again once the leader can reach it. If the leader could reach it all along, it must wait for
-// barLasts. A new leader starts with no reports.
+// barLasts, and until clients reach it (misses.go). A new leader starts with no reports.
 type Reach struct {
 	*term
 	targets *Targets
 	queues  Queues
+	misses  misses
 
 	mu      sync.Mutex
 	reports map[rfs.TargetID]map[rfs.SessionID]unheard
@@ -55,7 +56,6 @@ const (
 	reportAfter = 10 * time.Second // a session's reports count once they span this long
 	reportLasts = 30 * time.Second
 	barLasts    = time.Minute
-	enoughSay   = 3
 	probeTime   = 10 * time.Second // as long as a client waits
 	probeEvery  = time.Second
 )
@@ -80,7 +80,7 @@ func (r *Reach) Reported(ctx context.Context, op *metapb.ReportTarget, by rfs.Se
 }
 
 // report notes that a session got no answer from a target, and reports whether enough sessions did. The lock is held.
-func (r *Reach) report(m *placement.Map, id rfs.TargetID, by rfs.SessionID, sessions int, now time.Time) (enough bool) {
+func (r *Reach) report(m *placement.Map, id rfs.TargetID, by rfs.SessionID, names map[rfs.SessionID]string, now time.Time) (enough bool) {
 	if r.queues.wasOverloaded(id, now) {
 		return false
 	}
@@ -105,13 +105,14 @@ func (r *Reach) report(m *placement.Map, id rfs.TargetID, by rfs.SessionID, sess
 			}
 		}
 	}
-	count := 0
+	var lasting []rfs.SessionID
 	for s, at := range r.reports[id] {
 		if at.last.Sub(at.first) >= reportAfter && 2*len(missed[s]) <= storageNodes(m) {
-			count++
+			lasting = append(lasting, s)
 		}
 	}
-	return count >= max(min(sessions, enoughSay), 1)
+	_, enough = hostsOf(lasting, names)
+	return enough
 }
 
 func storageNodes(m *placement.Map) int {
@@ -124,10 +125,9 @@ func storageNodes(m *placement.Map) int {
 
 // tryTarget handles a client's report of a target whose heartbeats arrive.
 func (r *Reach) tryTarget(ctx context.Context, id rfs.TargetID, by rfs.SessionID) {
-	now := r.State.Summary()
-	m := now.Map
+	m, names := r.State.Map(), r.State.SessionNames()
 	r.mu.Lock()
-	enough := by != 0 && r.report(m, id, by, now.Sessions, time.Now())
+	enough := by != 0 && r.report(m, id, by, names, time.Now())
 	busy := r.trying[id]
 	r.trying[id] = true
 	r.mu.Unlock()
@@ -185,11 +185,11 @@ func writable(m *placement.Map, ids ...rfs.TargetID) bool {
 	return true
 }
 
-// awaitHeartbeat waits for the target's next heartbeat, and reports whether there is one.
-func (r *Reach) awaitHeartbeat(ctx context.Context, id rfs.TargetID) bool {
+// awaitHeartbeat waits for the next heartbeat of each target, and reports whether all have come.
+func (r *Reach) awaitHeartbeat(ctx context.Context, ids ...rfs.TargetID) bool {
 	for begin := time.Now(); time.Since(begin) < r.TargetLease && ctx.Err() == nil; {
 		pause.For(ctx, max(r.TargetLease/20, time.Millisecond))
-		if r.targets.lastSeen(id).After(begin) {
+		if !slices.ContainsFunc(ids, func(id rfs.TargetID) bool { return !r.targets.lastSeen(id).After(begin) }) {
 			return true
 		}
 	}
@@ -232,7 +232,10 @@ func (r *Reach) Barred(ctx context.Context, id rfs.TargetID, on rfs.NodeID) stri
 		r.barred[id] = x
 	}
 	r.mu.Unlock()
-	if !ok || wait || r.probe(ctx, r.State.Map(), id) != nil {
+	if !ok || wait {
+		return x.why
+	}
+	if m := r.State.Map(); !x.until.IsZero() && r.missers(m, on, id) != nil || r.probe(ctx, m, id) != nil {
 		return x.why
 	}
 	r.mu.Lock()

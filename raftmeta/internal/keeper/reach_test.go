@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"fmt"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -8,11 +9,21 @@ import (
 
 	"rfs"
 	"rfs/internal/base/fair"
+	"rfs/internal/observe/lag"
 	"rfs/placement"
 	"rfs/raftmeta/metapb"
 )
 
-// Reports count by clients, not by their number. Clients that miss most nodes do not count.
+// sessionsOn returns the names of n sessions. Those from 100 on share a host.
+func sessionsOn(n int) map[rfs.SessionID]string {
+	names := map[rfs.SessionID]string{}
+	for i := 1; i <= n; i++ {
+		names[rfs.SessionID(i)] = fmt.Sprint("node", min(i, 100), ":", i)
+	}
+	return names
+}
+
+// Reports count by hosts, not by their number. Clients that miss most nodes do not count.
 func TestReportsOfUnreachableTargets(t *testing.T) {
 	m := &placement.Map{}
 	for i := range byte(6) {
@@ -36,6 +47,7 @@ func TestReportsOfUnreachableTargets(t *testing.T) {
 		{"both", 2, []rfs.SessionID{1, 2}, 0, true},
 		{"two of hundreds", 500, []rfs.SessionID{1, 2}, 0, false},
 		{"three of hundreds", 500, []rfs.SessionID{1, 2, 3}, 0, true},
+		{"three mounts of one host", 500, []rfs.SessionID{101, 102, 103}, 0, false},
 		{"the only client has no network", 1, []rfs.SessionID{1}, 1, false},
 		{"one of three has no network", 500, []rfs.SessionID{1, 2, 3}, 2, false},
 	} {
@@ -43,22 +55,22 @@ func TestReportsOfUnreachableTargets(t *testing.T) {
 			r := newReach(nil, nil)
 			if x.deaf != 0 {
 				for n := range byte(4) {
-					r.report(m, target(n+2), x.deaf, x.sessions, now)
+					r.report(m, target(n+2), x.deaf, sessionsOn(x.sessions), now)
 				}
 			}
 			enough := false
 			for _, s := range x.by {
-				if r.report(m, target(1), s, x.sessions, now) {
+				if r.report(m, target(1), s, sessionsOn(x.sessions), now) {
 					t.Error("a moment is enough")
 				}
 			}
 			for _, s := range x.by {
-				enough = r.report(m, target(1), s, x.sessions, now.Add(reportAfter))
+				enough = r.report(m, target(1), s, sessionsOn(x.sessions), now.Add(reportAfter))
 			}
 			if enough != x.want {
 				t.Errorf("enough: %v", enough)
 			}
-			if r.report(m, target(1), 99, 500, now.Add(reportAfter+reportLasts+time.Second)) {
+			if r.report(m, target(1), 99, sessionsOn(500), now.Add(reportAfter+reportLasts+time.Second)) {
 				t.Error("old reports count")
 			}
 		})
@@ -93,7 +105,7 @@ func TestAnOverloadedTargetIsNotUnreachable(t *testing.T) {
 		for range 60 {
 			now = now.Add(time.Second)
 			r.queues.heartbeat(beat, now)
-			enough = r.report(m, m.Targets[0].ID, 1, 1, now) || enough
+			enough = r.report(m, m.Targets[0].ID, 1, sessionsOn(1), now) || enough
 		}
 		if enough != x.want {
 			t.Errorf("%s: the reports are enough: %v", x.name, enough)
@@ -109,14 +121,14 @@ func TestReportsEndWithARestart(t *testing.T) {
 	m := &placement.Map{Nodes: []placement.Node{{ID: node}}, Targets: []placement.Target{x, {ID: rfs.TargetID{99}, Node: rfs.NodeID{99}}}}
 	m.Index()
 	now := time.Now()
-	r.report(m, x.ID, 1, 1, now)
+	r.report(m, x.ID, 1, sessionsOn(1), now)
 	if why := r.Barred(t.Context(), x.ID, node); why != "" {
 		t.Fatalf("it may not register again: %s", why)
 	}
-	if r.report(m, x.ID, 1, 1, now.Add(reportAfter)) {
+	if r.report(m, x.ID, 1, sessionsOn(1), now.Add(reportAfter)) {
 		t.Error("a report from before the restart counts")
 	}
-	if !r.report(m, x.ID, 1, 1, now.Add(2*reportAfter)) {
+	if !r.report(m, x.ID, 1, sessionsOn(1), now.Add(2*reportAfter)) {
 		t.Error("reports after the restart do not count")
 	}
 }
@@ -144,6 +156,38 @@ func TestATargetThatIsNeededByThen(t *testing.T) {
 			}
 			if why := r.Reach.Barred(t.Context(), id, rfs.NodeID{99}); why != "" {
 				t.Errorf("its disk stays barred in another server: %s", why)
+			}
+		})
+	}
+}
+
+func TestForWhomAMissedNodeStaysAway(t *testing.T) {
+	for name, x := range map[string]struct {
+		by, down int // of 4 sessions, and of the pool's targets
+		age      time.Duration
+		want     int
+	}{
+		"three hosts":           {3, 0, lag.MissEvery, 3},
+		"two hosts":             {2, 0, lag.MissEvery, 0},
+		"their word is old":     {3, 0, 3 * lag.MissEvery, 0},
+		"slots are degraded":    {3, 1, lag.MissEvery, 3},
+		"slots want for spares": {3, 2, lag.MissEvery, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r, away := newIdleRig(t), rfs.NodeID{9}
+			for i := range 4 {
+				op := &metapb.OpenSession{Name: fmt.Sprint("node", i, ":1")}
+				if by := r.must(&metapb.Command{Op: &metapb.Command_OpenSession{OpenSession: op}}).GetSession(); i < x.by {
+					r.Reach.misses.add(away, rfs.SessionID(by))
+				}
+			}
+			for i := range x.down {
+				r.Targets.Down(t.Context(), "test", r.target(i))
+			}
+			time.Sleep(x.age)
+			r.Laggards.pass()
+			if got := r.Reach.missers(r.st.Map(), away, rfs.TargetID{9}); len(got) != x.want {
+				t.Errorf("%s: %q", name, got)
 			}
 		})
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/observe/lag"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -120,7 +121,7 @@ func (ts *Targets) downLate(now time.Time) {
 // be this leader's, and a follower that hears them will ask to lead. They need no resync if it does so before they are down.
 func (ts *Targets) missesTooMany(m *placement.Map) bool {
 	silent := slices.Collect(maps.Values(ts.overdue(m)))
-	return len(silent) >= enoughSay && len(ts.State.Summary().Members.Members) > 1 && !membersSuffice(m, slices.Concat(silent...))
+	return len(silent) >= lag.Several && len(ts.State.Summary().Members.Members) > 1 && !membersSuffice(m, slices.Concat(silent...))
 }
 
 func (ts *Targets) forgive(gap time.Duration) {

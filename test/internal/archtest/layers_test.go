@@ -58,11 +58,11 @@ var layers = []struct {
 		{"shards on a disk", []string{"chunkstore", "internal/quarantine"}},
 	}},
 	{"layout", []component{
-		{"stripes to slots, and slots to targets", []string{"placement", "internal/tenure"}},
+		{"stripes to slots, slots to targets, and probes of their links", []string{"placement", "internal/tenure", "internal/linkprobe"}},
 		{"parity and checksums", []string{"erasure", "internal/parity"}},
 	}},
 	{"network", []component{
-		{"calls over TCP, Unix sockets and RDMA", []string{"rdma", "transport", "verbs", "cgo", "internal/longlist", "internal/linkprobe"}},
+		{"calls over TCP, Unix sockets and RDMA", []string{"rdma", "transport", "verbs", "cgo", "internal/longlist"}},
 	}},
 	{"support", []component{
 		{"shared rules, formats and tools that call no cluster", []string{

@@ -17,6 +17,7 @@ import (
 	"rfs/internal/vfs"
 	"rfs/node/health"
 	"rfs/raftmeta/attr"
+	"rfs/transport"
 )
 
 // A ward is a story in which three nodes write and sync their files, beside a part that is half dead.
@@ -185,24 +186,44 @@ func TestNoSlotLosesItsLastProtectionForSpeed(t *testing.T) {
 	})
 }
 
-func TestALeaderWithASlowDiskHandsOver(t *testing.T) {
+func TestAReplicaWithASlowDiskIsNamedAndDoesNotLead(t *testing.T) {
+	for _, role := range variants("leader", "follower") {
+		t.Run(role, func(t *testing.T) {
+			tellOfWard(t, func(w *ward) {
+				old, began := w.leader(), time.Now()
+				d := w.c.metas[slices.IndexFunc(w.c.metas, func(d *daemon) bool { return (d.name == old) == (role == "leader") })]
+				d.disk.OnOp(func(op vfs.Op, name string) {
+					if op == vfs.OpSync && strings.HasSuffix(name, ".log") {
+						time.Sleep(100 * time.Millisecond)
+					}
+				})
+				defer d.disk.OnOp(nil)
+				for i, a := 0, w.actor("login"); i < 10; i++ {
+					a.put(fmt.Sprint(i), []byte{1})
+					a.sync(fmt.Sprint(i))
+					time.Sleep(100 * time.Millisecond)
+				}
+				w.named(d.name, "slow disk")
+				if w.goesOn(began, 0, 1, 2); w.leader() == d.name {
+					w.Errorf("%s leads", d.name)
+				}
+			})
+		})
+	}
+}
+
+func TestATargetWithASlowDiskIsSetAside(t *testing.T) {
 	tellOfWard(t, func(w *ward) {
-		old, began := w.leader(), time.Now()
-		d := w.c.metas[slices.IndexFunc(w.c.metas, func(d *daemon) bool { return d.name == old })]
+		d, began := w.victim(0), time.Now()
 		d.disk.OnOp(func(op vfs.Op, name string) {
-			if op == vfs.OpSync && strings.HasSuffix(name, ".log") {
-				time.Sleep(100 * time.Millisecond)
+			if op == vfs.OpSync && strings.Contains(name, "/log/") { // other syncs hold a mutex, which would stop the clock
+				time.Sleep(time.Second)
 			}
 		})
 		defer d.disk.OnOp(nil)
-		for i, a := 0, w.actor("login"); i < 5; i++ {
-			a.put(fmt.Sprint(i), []byte{1})
-			a.sync(fmt.Sprint(i))
-		}
-		w.named(old, "slow disk")
-		if w.goesOn(began, 0, 1, 2); w.leader() == old {
-			w.Errorf("%s still leads", old)
-		}
+		w.named(d.name, "node0")
+		w.goesOn(began, 0, 1, 2)
+		w.named(d.name, "its disk is slow")
 	})
 }
 
@@ -231,12 +252,21 @@ func TestAServerThatAllClientsMissIsSetAside(t *testing.T) {
 	tellOfWard(t, func(w *ward) {
 		d, began := w.victim(0), time.Now()
 		for i := range w.steps {
-			w.c.net.Cut(fmt.Sprint("node", i), d.name, time.Minute)
+			w.c.net.CutOneWay(d.name, fmt.Sprint("node", i), 2*time.Minute)
 		}
 		w.named(d.name, "node0")
 		time.Sleep(10*time.Second - time.Since(began))
 		w.named(d.name, "set aside", "clients get no answer")
-		w.goesOn(began.Add(-5*time.Second), 0, 1, 2) // with these short leases it is tried again after 20 s
+		w.goesOn(began, 0, 1, 2)
+		w.endJobs()
+		since := w.c.admin.CachedMap().Target(d.id).Since
+		time.Sleep(2*time.Minute - time.Second - time.Since(began))
+		w.named(d.name, "still get no connection: node0")
+		if w.wantUp(targets - 1); w.c.admin.CachedMap().Target(d.id).Since != since {
+			w.Error("it has come back meanwhile")
+		}
+		time.Sleep(40 * time.Second)
+		w.wantUp(targets)
 	})
 }
 
@@ -249,6 +279,20 @@ func TestALeaderThatHostsMissHandsOver(t *testing.T) {
 		w.named(old, "store", "could not reach it")
 		w.goesOn(began, 0, 1, 2)
 		w.wantUp(targets)
+	})
+}
+
+// The node mounts after the fault, since a session of the simulator is shorter than a handover.
+func TestANodeThatMissesOnlyTheLeaderGoesOn(t *testing.T) {
+	tell(t, func(s *story) {
+		w := &ward{story: s}
+		old, began := w.leader(), time.Now()
+		s.c.net.Cut("login", old, time.Hour)
+		_, err := s.actor("login").Mkdir(s.ctx, s.dir, "new", 0o755, 0, 0)
+		if s.must(err); time.Since(began) > 30*time.Second {
+			s.Errorf("mkdir takes %v", time.Since(began))
+		}
+		w.named(old, "login", "could not reach it")
 	})
 }
 
@@ -320,16 +364,13 @@ func TestASickPathBetweenServersIsNamed(t *testing.T) {
 				if name == "servers_cut" {
 					w.c.net.Cut(a.name, b.name, 35*targetLease)
 				} else {
-					w.c.net.ThrottlePath(b.name, a.name, trickle/20)
+					w.c.net.ThrottlePath(b.name, a.name, trickle/5)
 				}
 				for _, d := range w.c.metas { // a has to compare its stripes afterwards
 					w.c.net.Cut(a.name, d.name, 2*targetLease)
 				}
 				time.Sleep(2*targetLease - stepPause/2)
 				w.endJobs() // or their next writes could leave nothing to copy
-				if name == "path_slow" {
-					time.Sleep(10 * time.Second) // so few bytes take the path that only a flush may be late
-				}
 				if w.named(name, a.name, b.name); name == "path_slow" {
 					w.wantUp(targets)
 					return
@@ -342,6 +383,31 @@ func TestASickPathBetweenServersIsNamed(t *testing.T) {
 			})
 		})
 	}
+}
+
+// railed is a transport that avoids a rail to one node.
+type railed struct {
+	transport.Transport
+	to transport.Addr
+}
+
+func (r railed) SlowRails() map[transport.Addr]string {
+	return map[transport.Addr]string{r.to: "mlx5_1:1 (10.0.1.1) to 10.0.1.2"}
+}
+
+// The tests of package rdma show how a transport finds such a rail.
+func TestASlowRailIsNamed(t *testing.T) {
+	tell(t, func(s *story) {
+		w, h := &ward{story: s}, s.c.net.Boot("node0")
+		d, meta := w.victim(0), s.c.metaClient(h)
+		fs, err := client.New(s.ctx, client.Config{Meta: meta, Transport: railed{s.c.transport(h), d.node.Addr}, Arena: s.c.arena,
+			Memory: 8 << 20, Name: "node0", Logger: s.c.log})
+		s.must(err)
+		defer func() { s.must(errors.Join(fs.Close(s.ctx), meta.Close(s.ctx))) }()
+		w.named("rail_slow", "node0", d.name, "mlx5_1:1")
+		time.Sleep(15 * time.Second)
+		w.wantUp(targets)
+	})
 }
 
 func TestAFlappingServerIsSetAside(t *testing.T) {
