@@ -444,7 +444,6 @@ func testADiskDiesWhileItIsIdle(t *testing.T, options formatOptions) {
 	})
 }
 
-// The disk may be full although the target is not.
 func TestStatDoesNotWaitForANewSegment(t *testing.T) {
 	d := vfs.NewDisk(0)
 	s := storetest.Open(t, format1(d))
@@ -466,6 +465,7 @@ func TestStatDoesNotWaitForANewSegment(t *testing.T) {
 	}
 }
 
+// The disk may be full although the target is not.
 func TestDiskFull(t *testing.T) { eachFormat(t, testDiskFull) }
 
 func testDiskFull(t *testing.T, options formatOptions) {

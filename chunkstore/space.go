@@ -53,9 +53,9 @@ func (s *Store) takeExtent(payload, recLen int, privileged bool) (space.Extent, 
 	}
 	var err error
 	if !ok && int64(len(*s.segs.Load())+1)*s.id.SegmentSize <= s.capacity {
-		s.growing.Store(true)
+		s.growing.Store(new(s.allocation()))
 		err = s.addSegment(s.alloc.Aligned())
-		s.growing.Store(false)
+		s.growing.Store(nil)
 		s.noNewSegment = err != nil
 		e, ok = s.alloc.Take(n, lane)
 	}
@@ -144,33 +144,46 @@ type Usage struct {
 // MinAvail is the default of Options.MinAvail on a disk of that size.
 func MinAvail(disk vfs.Usage) int64 { return min(disk.Total/100, 256<<20) }
 
-// Stat returns the space of the target. It repeats its last result while a new segment waits for the disk, so that one
-// slow disk does not delay the heartbeat of a whole server.
+// An allocation is what Stat needs from under allocMu.
+type allocation struct {
+	Usage
+	onDisk int64
+}
+
+// allocation is called with allocMu held.
+func (s *Store) allocation() allocation {
+	return allocation{Usage{Capacity: s.capacity, Used: s.alloc.Used() * blockSize, Reserve: s.reserve, Segments: len(*s.segs.Load())}, s.onDisk()}
+}
+
+// Stat returns the space of the target. It does not wait while the disk makes a new segment, so that one slow disk does
+// not delay the heartbeat of a whole server.
 func (s *Store) Stat() (Usage, error) {
 	if err := s.usable(); err != nil {
 		return Usage{}, err
-	}
-	if last := s.lastUsage.Load(); last != nil && s.growing.Load() {
-		return *last, nil
 	}
 	disk, err := s.o.FS.Usage(s.o.Dir)
 	if err != nil {
 		return Usage{}, diskError("stat target "+s.o.Dir, err)
 	}
-	s.allocMu.Lock()
-	defer s.allocMu.Unlock()
-	u := Usage{Capacity: s.capacity, Used: s.alloc.Used() * blockSize, Reserve: s.reserve, Segments: len(*s.segs.Load())}
+	isFull := s.o.MinAvail >= 0 && disk.Avail < s.o.MinAvail
+	var a allocation
+	if held := s.growing.Load(); held != nil {
+		a = *held
+	} else {
+		s.allocMu.Lock()
+		defer s.allocMu.Unlock()
+		a, s.diskFull = s.allocation(), isFull
+	}
+	u := a.Usage
 	u.Free = u.Capacity - u.Used - u.Reserve
-	if s.o.MinAvail >= 0 {
-		u.Free = min(u.Free, disk.Avail-s.o.MinAvail+s.onDisk()-u.Used)
-		if s.diskFull = disk.Avail < s.o.MinAvail; s.diskFull { // Put refuses everything then
-			u.Free = 0
-		}
+	if isFull { // Put refuses everything then
+		u.Free = 0
+	} else if s.o.MinAvail >= 0 {
+		u.Free = min(u.Free, disk.Avail-s.o.MinAvail+a.onDisk-u.Used)
 	}
 	u.Free = max(u.Free, 0)
 	s.dropMu.Lock()
 	u.Pending, u.Held = s.pending, s.heldBytes
 	s.dropMu.Unlock()
-	s.lastUsage.Store(&u)
 	return u, nil
 }

@@ -191,8 +191,7 @@ type Store struct {
 	diskFull     bool  // the last check found less than MinAvail free
 	noNewSegment bool  // adding a segment has failed since the last Sync
 
-	growing   atomic.Bool           // a holder of allocMu adds a segment
-	lastUsage atomic.Pointer[Usage] // of Stat
+	growing atomic.Pointer[allocation] // is set while a holder of allocMu adds a segment
 
 	// segs is replaced when a segment is added, under allocMu.
 	segs atomic.Pointer[[]*segment]
