@@ -37,8 +37,10 @@ type debtor struct {
 
 const (
 	// A system call sends fewer than longestCall requests under its locks. A thread that has not waited for that many
-	// makes calls that change nothing, and waits in any GETATTR. After maxAhead it waits anywhere. A listing does not count.
+	// makes calls that change nothing, and waits in any GETATTR. After maxAhead it waits anywhere.
 	longestCall, maxAhead = 16, 24
+	// A listing walks no path. It stays listingAhead requests ahead, and so waits under the lock for one payment at a time.
+	listingAhead = 128
 	// maxDebtors bounds the entries, since nothing tells of a thread's end.
 	maxDebtors = 1 << 14
 )
@@ -69,9 +71,13 @@ func (fs *fileSystem) payDebt(c *call) {
 	}
 	await, limited := fs.limited.meta.Debt(c)
 	if c.owes = await != nil; limited && fs.debtors.isDue(c) && c.owes {
-		await()
+		await(0)
+	} else if c.owes && isListing(c.op) {
+		await(listingAhead)
 	}
 }
+
+func isListing(op string) bool { return op == "readdir" || op == "readdirplus" }
 
 // isDue notes a request of a limited thread, and reports whether it should wait for a debt.
 func (ds *debtors) isDue(c *call) bool {
@@ -85,7 +91,7 @@ func (ds *debtors) isDue(c *call) bool {
 	due := c.op == "getattr" && (!d.inCall || d.found == c.node || d.requests >= longestCall) || holds && d.requests >= maxAhead
 	if due || !c.owes {
 		d.requests = 0
-	} else if holds && c.op != "readdir" && c.op != "readdirplus" {
+	} else if holds && !isListing(c.op) {
 		d.requests++
 	}
 	ds.threads[c.pid] = debtor{inCall: keeps, requests: d.requests}

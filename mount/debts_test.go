@@ -18,7 +18,9 @@ type indebted struct {
 	waited bool
 }
 
-func (m *indebted) Debt(context.Context) (func(), bool) { return func() { m.waited = true }, true }
+func (m *indebted) Debt(context.Context) (func(int), bool) {
+	return func(ahead int) { m.waited = ahead == 0 }, true
+}
 
 // A request is written as its operation and its inode, or the inode that it finds. Capitals are directories, and "!"
 // marks a wait.

@@ -35,7 +35,7 @@ const (
 // limitedMeta is a metadata client that knows of limits.
 type limitedMeta interface {
 	IsLimited(context.Context) (ops, bandwidth bool)
-	Debt(context.Context) (await func(), limited bool)
+	Debt(context.Context) (await func(ahead int), limited bool)
 }
 
 // hasBandwidth reports whether a limit of bandwidth applies to a call.

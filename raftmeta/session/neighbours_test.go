@@ -106,7 +106,8 @@ func TestADebtorPaysLater(t *testing.T) {
 			t.Error("another user is in debt")
 		}
 		await, _ := cl.Debt(ctx)
-		wantSeconds(t, "their payment", 4, await)
+		wantSeconds(t, "all but 38 payments", 1, func() { await(38) })
+		wantSeconds(t, "the others", 3, func() { await(0) })
 	})
 }
 

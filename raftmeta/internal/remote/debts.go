@@ -116,8 +116,8 @@ func (s *Service) owe(k fair.Key) bool {
 }
 
 // Debt reports whether the requests of a context are limited. await is nil unless its key is in debt. It waits until the
-// present debt is paid, or the context ends.
-func (s *Service) Debt(ctx context.Context) (await func(), limited bool) {
+// present debt is paid but for ahead requests, or the context ends.
+func (s *Service) Debt(ctx context.Context) (await func(ahead int), limited bool) {
 	k, limited := s.limitedKey(ctx)
 	if !limited {
 		return nil, false
@@ -129,8 +129,9 @@ func (s *Service) Debt(ctx context.Context) (await func(), limited bool) {
 	if d == nil || d.begun-d.paid <= freeDebt {
 		return nil, true
 	}
-	due := d.begun - freeDebt
-	return func() {
+	begun := d.begun
+	return func(ahead int) {
+		due := begun - max(ahead, freeDebt)
 		defer trace.WaitIn(ctx, trace.Queue, "").End()
 		ds.mu.Lock()
 		defer ds.mu.Unlock()
