@@ -244,19 +244,19 @@ func (f *Facts) mtu() *Check {
 	return found(health.Warning, "give them one MTU, unless they are different networks", "the interfaces to the nodes differ: %s", strings.Join(all, ", "))
 }
 
-// waits reports a half-dead link or disk, unless the check of the cluster does. Its remedy says which node to drain.
+// waits reports a half-dead link or disk that the check of the cluster does not. The first two kinds say which node to
+// drain.
 func (f *Facts) waits() *Check {
-	if !f.answered() {
+	if !f.answered() || len(f.Status.Problems) == 0 {
 		return nil
 	}
-	i := slices.IndexFunc(f.Status.Problems, func(p health.Problem) bool {
-		return slices.Contains([]string{"path_slow", "client_slow", "server_slow", "servers_cut"}, p.Name)
-	})
-	if i <= 0 {
-		return nil
+	others := f.Status.Problems[1:]
+	for _, name := range []string{"client_slow", "path_slow", "servers_cut", "server_slow"} {
+		if i := slices.IndexFunc(others, func(p health.Problem) bool { return p.Name == name }); i >= 0 {
+			return found(others[i].Severity, others[i].Remedy, "%s", others[i].Text)
+		}
 	}
-	p := f.Status.Problems[i]
-	return found(p.Severity, p.Remedy, "%s", p.Text)
+	return nil
 }
 
 func (f *Facts) cluster() *Check {

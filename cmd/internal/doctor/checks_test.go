@@ -81,7 +81,8 @@ func TestEachFaultHasItsCheck(t *testing.T) {
 
 func TestNoOtherProblemHidesWhichNodeToDrain(t *testing.T) {
 	slow := health.Problem{Severity: health.Warning, Name: "path_slow", Remedy: "drain node7"}
-	for _, all := range [][]health.Problem{{slow}, {{Severity: health.Warning, Name: "node_unreachable"}, slow}} {
+	other := health.Problem{Severity: health.Warning, Name: "server_slow"}
+	for _, all := range [][]health.Problem{{slow}, {other, slow}, {other, other, slow}} {
 		f, shown := healthy(), new(strings.Builder)
 		f.Status.Problems = all
 		if Show(shown, f.Checks()); strings.Count(shown.String(), slow.Remedy) != 1 {
