@@ -15,8 +15,12 @@ import (
 // The metadata leader takes a node down that clients miss, although it reaches that node itself. So only they can tell
 // when the node may return. They try it until they get a connection, and report each failure.
 
-// knockTime exceeds the 5 s after which a dial falls back from RDMA to TCP.
-const knockTime = 7 * time.Second
+const (
+	// knockTime exceeds the 5 s after which a dial falls back from RDMA to TCP.
+	knockTime = 7 * time.Second
+	// missedFor ends the tries, since the node may simply be dead.
+	missedFor = time.Hour
+)
 
 // A miss is a node, with its targets that are down and have given no answer.
 type miss struct {
@@ -65,11 +69,11 @@ func (ts *Targets) misses() (all []miss) {
 	return all
 }
 
-// isSilent reports whether the client has reported the target since its last answer.
+// isSilent reports whether the client has reported the target since its last answer, and within missedFor.
 func (s *target) isSilent() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.reported.After(time.Unix(0, s.answered.Load()))
+	return s.reported.After(time.Unix(0, s.answered.Load())) && time.Since(s.reported) < missedFor
 }
 
 // reaches reports whether a node takes a new connection. Its targets then no longer count as silent.
