@@ -112,7 +112,9 @@ func (c *Client) IsLimited(ctx context.Context) (ops, bandwidth bool) {
 
 // Debt reports whether the requests of a context are limited. await is nil unless they have run ahead of the limit. It
 // waits until the limit has caught up but for ahead requests, or the context ends. Debt is meant for rfs's own mount.
-func (c *Client) Debt(ctx context.Context) (await func(ahead int), limited bool) { return c.service.Debt(ctx) }
+func (c *Client) Debt(ctx context.Context) (await func(ahead int), limited bool) {
+	return c.service.Debt(ctx)
+}
 
 func (c *Client) setLimits(all []*metapb.RateLimit) {
 	var ops, parts []fair.Limit
