@@ -198,19 +198,25 @@ func (fs *FS) Close(ctx context.Context) error {
 	if next := fs.renewal.next.Load(); next != nil {
 		return next.Close(ctx)
 	}
-	var errs []error
 	for fs.packs.Write(fs.ctx) {
 	}
-	for _, ino := range fs.openInodes() {
-		errs = append(errs, ino.flushAll(ctx), ino.attrs.commit(ctx))
-	}
-	fs.targets.PushCommits(ctx)
+	errs := []error{fs.flushOpen(ctx)}
 	fs.dropAll(ErrClosed)
 	fs.work.Stop(ErrClosed)
 	fs.work.Wait()
 	fs.cache.Close()
 	errs = append(errs, fs.meta.CloseSession(ctx))
 	fs.targets.Close()
+	return errors.Join(errs...)
+}
+
+// flushOpen writes the dirty bytes of all open files, and reports their sizes.
+func (fs *FS) flushOpen(ctx context.Context) error {
+	var errs []error
+	for _, ino := range fs.openInodes() {
+		errs = append(errs, ino.flushAll(ctx), ino.attrs.commit(ctx))
+	}
+	fs.targets.PushCommits(ctx)
 	return errors.Join(errs...)
 }
 

@@ -251,6 +251,9 @@ func (fs *FS) endOpen(ctx context.Context, f *File) error {
 	if !written {
 		mode |= attr.Unwritten
 	}
+	if mode&attr.OpenWrite != 0 && fs.renewal.passed.Load() {
+		mode |= attr.Passed
+	}
 	mode |= fs.accessMode(&ino.access)
 	switch {
 	case gone != nil:

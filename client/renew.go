@@ -17,6 +17,7 @@ import (
 // renewal is the state that an FS passes on to its successor.
 type renewal struct {
 	wanted atomic.Bool
+	passed atomic.Bool // see Withdraw
 	next   atomic.Pointer[FS]
 
 	mu        sync.Mutex // taken before the mu of FS and of inodes

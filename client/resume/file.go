@@ -1,6 +1,7 @@
 package resume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -19,6 +20,7 @@ type File struct {
 	flags  client.OpenFlags
 	handle atomic.Pointer[client.File] // the handle from the last session that could open the file
 	failed atomic.Pointer[error]       // if set, all calls fail with this error
+	owed   atomic.Pointer[error]       // what a sync for a handover has found; closes fail with it until the next sync has
 	owners map[owner]struct{}          // the owners that took locks through this handle; guarded by FS.mu
 }
 
@@ -103,11 +105,13 @@ func (f *File) fail(err error) {
 	}
 }
 
-func (f *File) err() error {
-	if err := f.failed.Load(); err != nil {
-		return *err
+func (f *File) err() error { return errorIn(f.failed.Load()) }
+
+func errorIn(p *error) error {
+	if p == nil {
+		return nil
 	}
-	return nil
+	return *p
 }
 
 // do is FS.do with the handle of the present term.
@@ -211,7 +215,7 @@ func (f *File) Sync(ctx context.Context) error {
 		if err := h.Sync(ctx); err != nil {
 			return err
 		}
-		return f.fs.reportLoss(h.Inode())
+		return cmp.Or(errorIn(f.owed.Swap(nil)), f.fs.reportLoss(h.Inode()))
 	})
 }
 
@@ -260,7 +264,7 @@ func (f *File) WriteChanged(ctx context.Context, p, was []byte, off int64) error
 }
 
 func (f *File) Flush(ctx context.Context) error {
-	return f.do(ctx, func(ctx context.Context, h *client.File) error { return h.Flush(ctx) })
+	return f.do(ctx, func(ctx context.Context, h *client.File) error { return cmp.Or(h.Flush(ctx), errorIn(f.owed.Load())) })
 }
 
 func (f *File) Truncate(ctx context.Context, size int64) error {

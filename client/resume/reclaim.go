@@ -175,12 +175,8 @@ func (fs *FS) reclaim(ctx context.Context, c *client.FS, of *openFile) error {
 func (of *openFile) reopen(ctx context.Context, c *client.FS) error {
 	for _, f := range of.handles {
 		var h *client.File
-		flags := f.flags
-		if f.handle.Load().IsWriter() { // others must not cache the file before its unwritten bytes and pages are back
-			flags &^= client.OpenReadFirst
-		}
 		err := persist(ctx, func() (err error) {
-			h, err = c.Open(ctx, of.id, flags)
+			h, err = c.Open(ctx, of.id, f.reopenFlags())
 			return err
 		})
 		switch {
@@ -193,6 +189,14 @@ func (of *openFile) reopen(ctx context.Context, c *client.FS) error {
 		}
 	}
 	return nil
+}
+
+// reopenFlags returns the flags with which another session opens the handle's file.
+func (f *File) reopenFlags() client.OpenFlags {
+	if f.handle.Load().IsWriter() { // others must not cache the file before its unwritten bytes and pages are back
+		return f.flags &^ client.OpenReadFirst
+	}
+	return f.flags
 }
 
 // restore writes the unwritten bytes, if the file is untouched. The handles that are open for writing fail if bytes

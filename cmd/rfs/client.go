@@ -20,7 +20,8 @@ func newClients(o *options) *cobra.Command {
 		Use: "ls", Short: "List the clients: mounts, and commands that copy files",
 		Long: `List the sessions of all clients, with the numbers of their open files, directories and locks. "silent" is the
 time since the client's last message. A client that is silent for long is cut off or dead. Its session ends when its
-lease is over (meta.session_lease, 30 s by default), or at once with "rfs client evict".`,
+lease is over (meta.session_lease, 30 s by default), or at once with "rfs client evict".
+"version" shows which nodes still need "rfs mount --upgrade". It is empty for releases before 0.5.`,
 		Example: "  rfs client ls\n  rfs client ls --json", Args: cli.Args(cobra.NoArgs),
 		RunE: listing(o, admin.ShowClients, func(ctx context.Context, cl *node.Cluster) ([]attr.SessionInfo, error) {
 			return cl.Meta.Sessions(ctx)

@@ -81,6 +81,8 @@ type SessionInfo struct {
 	Locks   int           `json:"locks"`   // locked files
 	// Partial says that a further group has not answered, so that these four numbers may be too low.
 	Partial bool `json:"partial,omitempty"`
+	// Version is the client's release and commit. It is empty if the client or the leader is older than release 0.5.
+	Version string `json:"version,omitempty"`
 }
 
 // Member is a replica of the metadata service.

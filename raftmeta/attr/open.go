@@ -26,6 +26,9 @@ const (
 	// Kept says that a program has closed the file after writing, but the session keeps it open for reuse. It is sent
 	// with a close that releases no open, and needs cluster version 7.
 	Kept OpenMode = 32
+	// Passed, with a close, says that the program goes on using the file through another session, so watches hear of no
+	// close. It has an effect from cluster version 9 on.
+	Passed OpenMode = 64
 )
 
 // CacheMode is what a session may do with a file that it has open.

@@ -3887,7 +3887,9 @@ type Lock struct {
 	Spec  *LockSpec              `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`
 	Wait  bool                   `protobuf:"varint,3,opt,name=wait,proto3" json:"wait,omitempty"`
 	// If no other session uses the file, the command does nothing but make the session answer for the file's locks (Response.home).
-	Home          bool `protobuf:"varint,4,opt,name=home,proto3" json:"home,omitempty"`
+	Home bool `protobuf:"varint,4,opt,name=home,proto3" json:"home,omitempty"`
+	// The session of a mount that this one takes over. It must be open, and its locks are not in the way. Since version 9.
+	Predecessor   uint32 `protobuf:"varint,5,opt,name=predecessor,proto3" json:"predecessor,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3948,6 +3950,13 @@ func (x *Lock) GetHome() bool {
 		return x.Home
 	}
 	return false
+}
+
+func (x *Lock) GetPredecessor() uint32 {
+	if x != nil {
+		return x.Predecessor
+	}
+	return 0
 }
 
 // Settle ends the request of an earlier command (same nonce, wait_seq). A lock that
@@ -8872,6 +8881,7 @@ type SessionInfo struct {
 	Writing       uint32                 `protobuf:"varint,6,opt,name=writing,proto3" json:"writing,omitempty"` // of these, for writing
 	Dirs          uint32                 `protobuf:"varint,7,opt,name=dirs,proto3" json:"dirs,omitempty"`       // delegated to it
 	Locks         uint32                 `protobuf:"varint,8,opt,name=locks,proto3" json:"locks,omitempty"`     // files that it has locked
+	Build         string                 `protobuf:"bytes,9,opt,name=build,proto3" json:"build,omitempty"`      // as in EventsRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8960,6 +8970,13 @@ func (x *SessionInfo) GetLocks() uint32 {
 		return x.Locks
 	}
 	return 0
+}
+
+func (x *SessionInfo) GetBuild() string {
+	if x != nil {
+		return x.Build
+	}
+	return ""
 }
 
 type Attr struct {
@@ -9925,6 +9942,7 @@ type EventsRequest struct {
 	Delayed       int64                  `protobuf:"varint,26,opt,name=delayed,proto3" json:"delayed,omitempty"`                             // ns since their ages were taken: the client has tried other replicas
 	Flows         []*Flow                `protobuf:"bytes,30,rep,name=flows,proto3" json:"flows,omitempty"`                                  // a part of the report, like counts
 	LimitsStamp   uint64                 `protobuf:"fixed64,31,opt,name=limits_stamp,json=limitsStamp,proto3" json:"limits_stamp,omitempty"` // of the last answer
+	Build         string                 `protobuf:"bytes,32,opt,name=build,proto3" json:"build,omitempty"`                                  // the client's release and commit; since release 0.5
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10062,6 +10080,13 @@ func (x *EventsRequest) GetLimitsStamp() uint64 {
 		return x.LimitsStamp
 	}
 	return 0
+}
+
+func (x *EventsRequest) GetBuild() string {
+	if x != nil {
+		return x.Build
+	}
+	return ""
 }
 
 type Event struct {
@@ -12433,12 +12458,13 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"unreported\x18\x06 \x01(\x03R\n" +
 	"unreported\"5\n" +
 	"\tHeldLocks\x12(\n" +
-	"\x04held\x18\x01 \x03(\v2\x14.rfs.metapb.LockSpecR\x04held\"n\n" +
+	"\x04held\x18\x01 \x03(\v2\x14.rfs.metapb.LockSpecR\x04held\"\x90\x01\n" +
 	"\x04Lock\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12(\n" +
 	"\x04spec\x18\x02 \x01(\v2\x14.rfs.metapb.LockSpecR\x04spec\x12\x12\n" +
 	"\x04wait\x18\x03 \x01(\bR\x04wait\x12\x12\n" +
-	"\x04home\x18\x04 \x01(\bR\x04home\"O\n" +
+	"\x04home\x18\x04 \x01(\bR\x04home\x12 \n" +
+	"\vpredecessor\x18\x05 \x01(\rR\vpredecessor\"O\n" +
 	"\x06Settle\x12\x19\n" +
 	"\bwait_seq\x18\x01 \x01(\x04R\awaitSeq\x12\x16\n" +
 	"\x06cancel\x18\x02 \x01(\bR\x06cancel\x12\x12\n" +
@@ -12826,7 +12852,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04used\x18\x03 \x01(\v2\x12.rfs.metapb.AmountR\x04used\x12\x1a\n" +
 	"\bcounting\x18\x04 \x01(\bR\bcounting\x12\x16\n" +
 	"\x06around\x18\x05 \x01(\x04R\x06around\x12\x12\n" +
-	"\x04path\x18\x06 \x01(\tR\x04path\"\xb7\x01\n" +
+	"\x04path\x18\x06 \x01(\tR\x04path\"\xcd\x01\n" +
 	"\vSessionInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -12835,7 +12861,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05files\x18\x05 \x01(\rR\x05files\x12\x18\n" +
 	"\awriting\x18\x06 \x01(\rR\awriting\x12\x12\n" +
 	"\x04dirs\x18\a \x01(\rR\x04dirs\x12\x14\n" +
-	"\x05locks\x18\b \x01(\rR\x05locks\"\xcd\x05\n" +
+	"\x05locks\x18\b \x01(\rR\x05locks\x12\x14\n" +
+	"\x05build\x18\t \x01(\tR\x05build\"\xcd\x05\n" +
 	"\x04Attr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
@@ -12923,7 +12950,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04open\x18\t \x03(\rR\x04open\x12\x18\n" +
 	"\afreeing\x18\n" +
 	" \x01(\bR\afreeing\x12\x1a\n" +
-	"\bverdicts\x18\v \x01(\fR\bverdicts\"\xbf\x03\n" +
+	"\bverdicts\x18\v \x01(\fR\bverdicts\"\xd5\x03\n" +
 	"\rEventsRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x18\n" +
 	"\asession\x18\x02 \x01(\rR\asession\x12\x12\n" +
@@ -12939,7 +12966,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bslow_ops\x18\x19 \x03(\v2\x12.rfs.metapb.SlowOpR\aslowOps\x12\x18\n" +
 	"\adelayed\x18\x1a \x01(\x03R\adelayed\x12&\n" +
 	"\x05flows\x18\x1e \x03(\v2\x10.rfs.metapb.FlowR\x05flows\x12!\n" +
-	"\flimits_stamp\x18\x1f \x01(\x06R\vlimitsStamp\"\x90\x01\n" +
+	"\flimits_stamp\x18\x1f \x01(\x06R\vlimitsStamp\x12\x14\n" +
+	"\x05build\x18  \x01(\tR\x05build\"\x90\x01\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12,\n" +
 	"\x06recall\x18\x02 \x01(\v2\x12.rfs.metapb.RecallH\x00R\x06recall\x129\n" +

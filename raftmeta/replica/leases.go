@@ -40,6 +40,7 @@ type lease struct {
 type contact struct {
 	at      time.Time
 	addr    string
+	build   string
 	trusted time.Time       // until when the client may use its caches
 	hangup  <-chan struct{} // closed when the client's connection closes; nil: the transport does not tell
 	hungUp  time.Time       // when the leader noticed the hangup
@@ -92,6 +93,9 @@ func (ls *leases) count() int {
 	return len(ls.of)
 }
 
+// maxBuild bounds what a client can add to the list of sessions.
+const maxBuild = 100
+
 // polled notes that a session asked for events. It returns the time since the previous poll (0 if there was none), and
 // whether this poll carries a report that has not been counted yet.
 func (ls *leases) polled(x *lease, req transport.Request, m *metapb.EventsRequest) (since time.Duration, newCounts bool) {
@@ -102,6 +106,9 @@ func (ls *leases) polled(x *lease, req transport.Request, m *metapb.EventsReques
 		since = now.Sub(x.at)
 	}
 	x.contact = contact{at: now, addr: req.Peer().Addr, trusted: x.until}
+	if len(m.GetBuild()) <= maxBuild {
+		x.build = m.GetBuild()
+	}
 	if trust := time.Duration(m.GetTrust()); trust > 0 {
 		x.trusted = now.Add(trust)
 	}
@@ -196,7 +203,7 @@ func (ls *leases) contacts(all []*metapb.SessionInfo) []*metapb.SessionInfo {
 	defer ls.mu.Unlock()
 	for _, s := range all {
 		if x := ls.of[rfs.SessionID(s.Id)]; x != nil && !x.at.IsZero() {
-			s.Addr, s.Silent = x.addr, int64(time.Since(x.at))
+			s.Addr, s.Build, s.Silent = x.addr, x.build, int64(time.Since(x.at))
 		}
 	}
 	return all

@@ -349,7 +349,7 @@ func (c *Client) listSessions(ctx context.Context, fenced bool) (out []attr.Sess
 	for _, s := range rep.GetSessions() {
 		out = append(out, attr.SessionInfo{
 			ID: rfs.SessionID(s.GetId()), Name: s.GetName(), Addr: s.GetAddr(), Silent: time.Duration(s.GetSilent()),
-			Files: int(s.GetFiles()), Writing: int(s.GetWriting()), Dirs: int(s.GetDirs()), Locks: int(s.GetLocks()),
+			Files: int(s.GetFiles()), Writing: int(s.GetWriting()), Dirs: int(s.GetDirs()), Locks: int(s.GetLocks()), Version: s.GetBuild(),
 		})
 	}
 	slices.SortFunc(out, func(a, b attr.SessionInfo) int { return cmp.Compare(a.ID, b.ID) })

@@ -10,6 +10,7 @@ import (
 	"rfs"
 	"rfs/internal/base/pause"
 	"rfs/internal/base/random"
+	"rfs/internal/version"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/remote"
@@ -128,10 +129,7 @@ func (c *Client) CloseSession(ctx context.Context) error {
 	if s == nil {
 		return nil
 	}
-	var errs []error
-	for _, g := range c.groups.all() {
-		errs = append(errs, g.names.Atimes.TellReads(ctx)) // also flushes all other changes
-	}
+	settled := c.SettleAll(ctx)
 	s.stop(nil)
 	c.groups.awaitBacklogs()
 	if c.groups.awaitPolls(ctx) == nil && id != 0 {
@@ -145,7 +143,7 @@ func (c *Client) CloseSession(ctx context.Context) error {
 		return nil
 	}
 	c.groups.leave(ctx, id)
-	return failed(errors.Join(append(errs, c.endSession(ctx, id))...), "close session %d", id)
+	return failed(errors.Join(settled, c.endSession(ctx, id)), "close session %d", id)
 }
 
 func (gs *groups) awaitPolls(ctx context.Context) (err error) {
@@ -175,6 +173,9 @@ func (s *session) renewed(sent time.Time, rep *metapb.Response) time.Time {
 // that it covers the time until the next answer, even if that is late.
 func pollTime(lease time.Duration) time.Duration { return attr.TrustTime(lease) / 3 }
 
+// build lets an admin see which clients are still old.
+var build = version.Get().String()
+
 // poll asks for events until the session ends. The leader answers within pollTime,
 // with or without any, and counts each poll as a heartbeat.
 func (c *Client) poll(s *session) {
@@ -189,6 +190,7 @@ func (c *Client) poll(s *session) {
 		sent := time.Now()
 		req := &metapb.EventsRequest{Cluster: c.clusterBytes(), Session: uint32(s.id), Seen: seen, MapEpoch: told, Wait: int64(pollTime(s.lease)), Trust: int64(attr.TrustTime(s.lease)), Ranges: s.events.RangesWanted != nil, Version: uint32(placement.Newest)}
 		if isFirst {
+			req.Build = build
 			c.addCounts(req)
 			c.addSlowOps(req)
 		}

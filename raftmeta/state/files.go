@@ -78,7 +78,9 @@ func (ns *names) close(t *Tx, id rfs.SessionID, op *metapb.Close) *metapb.Respon
 			if mode&attr.Unwritten == 0 {
 				t.markWritten(ino, false)
 			}
-			ns.streams.noteClose(t, ino)
+			if mode&attr.Passed == 0 || !ns.cluster.has(placement.Version9) {
+				ns.streams.noteClose(t, ino)
+			}
 		}
 		if mode&attr.Idle != 0 && ns.cluster.has(placement.Version2) {
 			o.idle, o.cache = true, attr.CacheNone

@@ -92,6 +92,8 @@ func (fl *fileLocks) lock(t *Tx, k RequestID, id rfs.SessionID, op *metapb.Lock)
 	switch {
 	case l.Type == attr.Unlock:
 		lt.put(l, nil)
+	case op.GetPredecessor() != 0:
+		rep = fl.inherit(lt, l, rfs.SessionID(op.GetPredecessor()))
 	case l.Flock && slices.ContainsFunc(lt.held, func(h locks.Lock) bool { return h.Same(&l) && h.Type == l.Type }):
 	default:
 		if l.Flock { // a change of type releases the old lock first, as on Linux
@@ -102,6 +104,20 @@ func (fl *fileLocks) lock(t *Tx, k RequestID, id rfs.SessionID, op *metapb.Lock)
 	fl.note(t, id, ino, lt)
 	fl.put(t, ino, lt)
 	return rep
+}
+
+// inherit grants a lock beside those of a predecessor. Both sessions hold it until one ends, so no waiter comes between.
+func (fl *fileLocks) inherit(lt *lockTable, l locks.Lock, from rfs.SessionID) *metapb.Response {
+	free := fl.sessions.live[from] != nil // or else others may have held the lock meanwhile
+	lt.blockers(&l, func(b *locks.Lock) bool {
+		free = free && b.Who.Session == from
+		return free
+	})
+	if !free {
+		return metapb.Refused(wire.StatusWouldBlock)
+	}
+	lt.put(l, nil)
+	return &metapb.Response{}
 }
 
 // alone reports whether no other session uses the file, or its locks.

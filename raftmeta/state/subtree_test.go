@@ -506,6 +506,8 @@ func TestStreams(t *testing.T) {
 
 	f.want(f.do(f.id, &metapb.Command{Op: &metapb.Command_Delegate{Delegate: &metapb.Delegate{Inode: q.dir}}}), wire.StatusOK)
 	f.shut(q.dir, attr.OpenWrite, 0)
+	f.play("openw p/q/b")
+	f.shut(f.ino("p/q/b"), attr.OpenWrite|attr.Passed, 0)
 	all.wantChanges(true, "")
 
 	// A client reports a small file and its rename in one command, and the death of a writer closes its file.

@@ -174,6 +174,17 @@ func (s *Service) Command(ctx context.Context, cmd *metapb.Command) (*metapb.Res
 // CommandAs is like Command, but uses a sequence number that the caller has obtained and must release (see Sequence).
 func (s *Service) CommandAs(ctx context.Context, seq uint64, cmd *metapb.Command) (*metapb.Response, error) {
 	cmd.Nonce, cmd.Seq, cmd.Ack = s.nonce, seq, s.seqs.Ack()
+	return s.sendCommand(ctx, cmd)
+}
+
+// LastCommandOf sends cmd in the name of a client that has exited, with a number above all of its own.
+func (s *Service) LastCommandOf(ctx context.Context, nonce uint64, cmd *metapb.Command) error {
+	cmd.Nonce, cmd.Seq = nonce, 1<<62
+	_, err := s.sendCommand(ctx, cmd)
+	return err
+}
+
+func (s *Service) sendCommand(ctx context.Context, cmd *metapb.Command) (*metapb.Response, error) {
 	if cmd.Time == 0 {
 		cmd.Time = time.Now().UnixNano()
 	}

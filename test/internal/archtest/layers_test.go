@@ -66,7 +66,7 @@ var layers = []struct {
 	}},
 	{"support", []component{
 		{"shared rules, formats and tools that call no cluster", []string{
-			"internal/agent", "internal/cli", "internal/config", "internal/diskcache", "internal/grant",
+			"internal/agent", "internal/cli", "internal/config", "internal/diskcache", "internal/grant", "internal/handover",
 			"internal/observe", "internal/reference", "internal/simnet", "internal/version", "internal/vfs",
 			"internal/mountapi/ring", "internal/tree/exclude", "internal/tree/merkle",
 		}},

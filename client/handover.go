@@ -1,0 +1,44 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"rfs"
+	"rfs/client/internal/work"
+)
+
+// This file has what package resume needs to pass open files to another process.
+
+// FlushAll writes the bytes of all files, also of closed ones, and reports their sizes. Unlike File.Flush, it leaves
+// each error for the file's handles to report, too. It returns the files whose next sync has to fail. No other call
+// may be under way. It is meant for rfs's own mount.
+func (fs *FS) FlushAll(ctx context.Context) (lost []rfs.InodeID, err error) {
+	for more := true; more; {
+		more = fs.packs.Write(ctx)
+		if err = fs.flushOpen(ctx); err == nil && more {
+			err = work.Pause(ctx, time.Millisecond, nil)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	for id, u := range fs.unsynced {
+		if u.lost != nil {
+			lost = append(lost, id)
+		}
+	}
+	for id, ino := range fs.inodes {
+		if ino.mu.Lock(); ino.buffers.Lost.Unsynced != nil {
+			lost = append(lost, id)
+		}
+		ino.mu.Unlock()
+	}
+	return lost, ctx.Err()
+}
+
+// Withdraw says that another client serves the programs of this one from now on. Watches do not hear of its further
+// closes. It is meant for rfs's own mount.
+func (fs *FS) Withdraw() { fs.renewal.passed.Store(true) }
