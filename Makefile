@@ -149,7 +149,7 @@ sim: ## SEEDS (200) runs from seed FIRST (1) of a whole cluster on a simulated n
 
 twin: ## SEEDS (200) random scripts from seed FIRST (1) on real mounts and on a local file system, with crashes and power cuts; takes root
 	@scripts/deps.sh test
-	CGO_ENABLED=0 go test -count 1 -vet=off -v -timeout $$((15 + $(SEEDS)))m ./test/internal/twin -run TestTwin -seed $(FIRST) -seeds $(SEEDS)
+	CGO_ENABLED=0 go test -count 1 -vet=off -v -timeout $$((15 + $(SEEDS)))m ./test/internal/twin -run TestTwin -seed $(FIRST) -seeds $(SEEDS) $(TWINFLAGS)
 
 unit: ## make test with the race detector and all earlier releases
 	@$(MAKE) --no-print-directory test RACE=1 RELEASES=all

@@ -166,7 +166,7 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 	}
 	fs.tellAttr(&out.Attr, &a)
 	if !a.IsDir() {
-		out.SetTimeout(max(fs.attrTimeout(&a), fs.times.KeepAttr(&a)))
+		out.SetTimeout(max(fs.attrTimeout(&a), fs.times().KeepAttr(&a)))
 	} else if !fs.nodes.noteAttr(in.NodeId, &out.Attr) || owes {
 		out.SetTimeout(0) // the next thread that finds the directory has to send a GETATTR, too
 	} else if old, root := fs.mtimeMayAge(&a); old && root { // no LOOKUP refreshes the root's attributes

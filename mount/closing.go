@@ -72,6 +72,12 @@ func (cs *closingFiles) settle(x *closingFile) {
 	close(x.settled)
 }
 
+func (cs *closingFiles) has(f *file) bool {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return slices.ContainsFunc(cs.files[f.Inode()], func(x *closingFile) bool { return x.f == f })
+}
+
 // beside returns the other closing files of f's inode.
 func (cs *closingFiles) beside(f *file) []*closingFile {
 	cs.mu.Lock()

@@ -35,7 +35,7 @@ func (fs *fileSystem) Create(cancel <-chan struct{}, in *fuse.CreateIn, name str
 	fs.moves.Made(in.Pid, a.Inode)
 	fs.fillEntry(&out.EntryOut, in.NodeId, name, &a, 0)
 	fs.sizes.noteAccess(&a)
-	h := &file{File: f, opener: c.user(), closed: fs.times.KeepNew(&a)}
+	h := &file{File: f, opener: c.user(), closed: fs.times().KeepNew(&a)}
 	if h.closed != nil { // else the kernel asks for the attributes at once, to check permissions
 		out.SetAttrTimeout(max(fs.opts.AttrTimeout, attr.KernelTime))
 	}

@@ -17,6 +17,7 @@ import (
 
 	"rfs"
 	"rfs/internal/base/invariants"
+	"rfs/internal/handover"
 )
 
 // A device is the kernel's end of a mount, /dev/fuse: the workers read requests from it and write answers to it.
@@ -35,7 +36,9 @@ type device struct {
 
 	fullRead    int // size of the largest request, in bytes
 	maxRetrieve int // most bytes that one retrieval returns; a multiple of the page size
+	agreed      handover.Device
 	retriever   retriever
+	hold        hold
 	workerPool
 	large invariants.Pool // *[largeSize]byte
 }
@@ -49,26 +52,54 @@ const (
 
 // newDevice takes the descriptor of a new mount, and answers the kernel's first request, INIT.
 func newDevice(fd int, fs *fuse.ProtocolServer, root rfs.InodeID, o Options, log *slog.Logger) (*device, error) {
-	d := &device{fd: fd, fs: fs, root: uint64(cmp.Or(root, rfs.RootInode)), log: log}
-	d.large.New = func() any { return new([largeSize]byte) }
-	err := unix.SetNonblock(fd, true)
-	d.file = os.NewFile(uintptr(fd), "/dev/fuse")
+	d, err := wrapDevice(fd, fs, root, log)
 	w := d.newWorker()
 	if err == nil {
-		d.wait, err = d.file.SyscallConn()
-	}
-	if err == nil {
 		err = w.await()
-	}
-	if err == nil {
-		err = d.retriever.open()
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("the kernel's first request: %w", err), d.file.Close())
 	}
+	d.hold.end(w.rank)
 	d.caps = (*fuse.InitIn)(unsafe.Pointer(unsafe.SliceData(w.small))).Flags64() &^ o.masked
 	w.answerInit(o.Cache == CachePage || d.buffers(o) && d.caps&fuse.CAP_HANDLE_KILLPRIV_V2 == 0)
 	return d, nil
+}
+
+// inheritDevice is newDevice for a successor. It keeps to what its predecessor has agreed with the kernel.
+func inheritDevice(fd int, agreed *handover.Device, fs *fuse.ProtocolServer, cfg *Config) (*device, error) {
+	d, err := wrapDevice(fd, fs, cfg.Root, cfg.Log)
+	if err != nil {
+		return nil, fmt.Errorf("the mount's device: %w", err)
+	}
+	request := make([]byte, pageSize)
+	fs.HandleRequest([][]byte{request[:copy(request, agreed.Init)]}, [][]byte{make([]byte, pageSize)})
+	d.caps = (*fuse.InitIn)(unsafe.Pointer(&request[0])).Flags64()
+	d.agree(*agreed)
+	return d, nil
+}
+
+func wrapDevice(fd int, fs *fuse.ProtocolServer, root rfs.InodeID, log *slog.Logger) (*device, error) {
+	d := &device{fd: fd, fs: fs, root: uint64(cmp.Or(root, rfs.RootInode)), log: log}
+	d.large.New = func() any { return new([largeSize]byte) }
+	d.calls, d.ended = make(chan struct{}), make(chan struct{})
+	d.listens.Store(true) // no worker listens before serve
+	err := unix.SetNonblock(fd, true)
+	if d.file = os.NewFile(uintptr(fd), "/dev/fuse"); err == nil {
+		d.wait, err = d.file.SyscallConn()
+	}
+	if err == nil {
+		err = d.retriever.open()
+	}
+	return d, err
+}
+
+// agree takes the limits of requests from the answer to INIT.
+func (d *device) agree(x handover.Device) {
+	d.agreed = x
+	d.fullRead = int(x.MaxWrite+pageSize-1) &^ (pageSize - 1)
+	d.retriever.fits = int(x.MaxPages) <= d.retriever.maxPages
+	d.maxRetrieve = int(x.MaxWrite) &^ (unix.Getpagesize() - 1)
 }
 
 // buffers reports whether writable handles use the page cache (pagecache.go).
@@ -88,9 +119,9 @@ func (w *worker) answerInit(mustFit bool) {
 		answer.MaxPages = min(answer.MaxPages, uint16(d.retriever.maxPages))
 		answer.MaxWrite = min(answer.MaxWrite, uint32(d.retriever.maxPages*unix.Getpagesize()))
 	}
-	d.fullRead = int(answer.MaxWrite+pageSize-1) &^ (pageSize - 1)
-	d.retriever.fits = int(answer.MaxPages) <= d.retriever.maxPages
-	d.maxRetrieve = int(answer.MaxWrite) &^ (unix.Getpagesize() - 1)
+	asked := (*fuse.InitIn)(unsafe.Pointer(unsafe.SliceData(w.small)))
+	asked.Flags, asked.Flags2 = asked.Flags&answer.Flags, asked.Flags2&answer.Flags2
+	d.agree(handover.Device{Init: bytes.Clone(w.in), MaxWrite: answer.MaxWrite, MaxPages: answer.MaxPages})
 	_, err := unix.Write(d.fd, out[:n])
 	d.checkAnswer(err)
 }

@@ -286,5 +286,5 @@ func (fs *fileSystem) enterDir(h *fuse.InHeader, out *fuse.EntryOut, a *attr.Att
 // is safe: after this call, its changes wait until the kernel's copy has expired.
 func (fs *fileSystem) mtimeMayAge(a *attr.Attr) (old, root bool) {
 	listed, root := fs.nodes.isListed(a.Inode)
-	return listed && fs.times.KeepAttr(a) == 0, root
+	return listed && fs.times().KeepAttr(a) == 0, root
 }

@@ -61,14 +61,18 @@ type diskCache struct {
 
 // openCache opens the disk cache that the options ask for, and attaches it to the client. An unusable disk does not
 // fail the mount: it is reported in the log and by `rfs cache status`.
-func (fs *fileSystem) openCache(c *client.FS, network any) {
+func (fs *fileSystem) openCache(c *client.FS, network any, from *inheritance) {
 	dir := fs.opts.CacheDir
 	if dir == "" {
 		return
 	}
-	fs.disk = diskcache.Open(diskcache.Config{
+	cfg := diskcache.Config{
 		Dir: func() (diskcache.Dir, error) { return diskcache.Private(dir) }, Name: diskcache.PrivatePath(dir), Size: fs.opts.CacheSize, Log: fs.log,
-	})
+	}
+	if from != nil {
+		cfg.After = from.serves
+	}
+	fs.disk = diskcache.Open(cfg)
 	c.UseDiskCache(fs.disk)
 	fs.control.SetCache(diskCache{fs.disk, fs.c})
 	meta, _ := c.Meta().(recorder.Meta)

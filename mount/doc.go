@@ -52,6 +52,8 @@
 //	options.go remount.go            the mount options
 //	point.go detach.go root.go       the mount point; mounting a subdirectory
 //	watchdog.go                      freeing the programs of a mount whose process has died
+//	handover.go takeover.go          passing a running mount to a new process
+//	hold.go tables.go                the requests and the state that pass
 //
 // The life of a request:
 //

@@ -93,9 +93,8 @@ func (fs *fileSystem) opened(c *call, f *file, unprivileged bool, flags uint32, 
 	keep := fs.kept.open(f.Inode(), f, version, f.Content())
 	if f.direct = !fs.mustCache(flags) && !fs.usesPageCache(c, f, flags); f.direct {
 		out.OpenFlags = fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES
-	} else if f.kept.cached.Add(1); f.buffers() && f.kept.buffering.Add(1) == 1 {
-		f.kept.noCaps.Store(f.noCaps.Load())
 	}
+	f.countCached()
 	if fs.pages.buffered.on && f.access == unix.O_RDWR { // pages from before the file could be mapped take no stores
 		keep = keep && f.kept.paged.Load()
 	}
@@ -112,6 +111,16 @@ func (fs *fileSystem) opened(c *call, f *file, unprivileged bool, flags uint32, 
 	if !f.direct && f.access == unix.O_RDONLY && (keep || f.Size() == 0) { // the kernel answers reads by itself
 		f.NoteRead()
 		f.oldAtime.Store(f.ReadUnreported())
+	}
+}
+
+// countCached counts a new handle if it uses the page cache. keptPages.beginClose undoes that.
+func (f *file) countCached() {
+	if f.direct {
+		return
+	}
+	if f.kept.cached.Add(1); f.buffers() && f.kept.buffering.Add(1) == 1 {
+		f.kept.noCaps.Store(f.noCaps.Load())
 	}
 }
 

@@ -30,7 +30,8 @@ type fileSystem struct {
 	control *controlserver.Server
 	swarms  *broadcast.Swarms // nil without a cache
 	disk    *diskcache.Store  // may be nil
-	times   client.KernelTimes
+	hold    *hold             // the device's
+	granted client.KernelTimes
 	opts    Options
 	log     *slog.Logger
 	logs    limitedLog
@@ -75,7 +76,7 @@ type fileSystem struct {
 	debtors debtors
 	retries retries
 	nodes   dirNodes
-	// removed maps node ids to the last attr.Attr of inodes that this mount has removed, until the kernel forgets
+	// removed maps node ids to the last *fuse.Attr of inodes that this mount has removed, until the kernel forgets
 	// them.
 	removed sync.Map
 }
@@ -83,7 +84,7 @@ type fileSystem struct {
 func newFileSystem(ctx context.Context, cfg Config) *fileSystem {
 	fs := &fileSystem{
 		RawFileSystem: fuse.NewDefaultRawFileSystem(),
-		times:         keepNothing{}, relieve: func() {}, opts: cfg.Options, log: cfg.Log, slow: trace.NewClient(),
+		hold:          new(hold), granted: keepNothing{}, relieve: func() {}, opts: cfg.Options, log: cfg.Log, slow: trace.NewClient(),
 		logs:    limitedLog{to: cfg.Log, last: map[string]time.Time{}, skipped: map[string]int{}},
 		locks:   lockOwners{files: map[lockOwner]map[*file]struct{}{}, ending: map[lockOwner]chan struct{}{}},
 		closing: closingFiles{files: map[rfs.InodeID][]*closingFile{}},
@@ -94,7 +95,7 @@ func newFileSystem(ctx context.Context, cfg Config) *fileSystem {
 	}
 	fs.pages.noteDrop = fs.sizes.noteDrop
 	if cfg.Alone && cfg.FS.KernelTimes() != nil {
-		fs.times = cfg.FS.KernelTimes()
+		fs.granted = cfg.FS.KernelTimes()
 	}
 	fs.base, fs.cutOff = context.WithCancel(ctx)
 	ctx, fs.endCalls = context.WithCancel(fs.base)

@@ -31,6 +31,13 @@ func (h *handles[T]) get(id uint64) (T, bool) {
 	return v, ok
 }
 
+// list returns all handles by their numbers, and the highest number so far.
+func (h *handles[T]) list() (map[uint64]T, uint64) {
+	h.mu.RLock()
+	defer h.mu.RUnlock()
+	return maps.Clone(h.all), h.last
+}
+
 // find returns any handle that matches.
 func (h *handles[T]) find(matches func(T) bool) (none T, ok bool) {
 	h.mu.RLock()

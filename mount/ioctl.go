@@ -20,7 +20,15 @@ func (fs *fileSystem) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, request []
 	var n int
 	var err error
 	if in.Cmd == control.Command {
-		n, err = fs.control.Answer(c, in.Pid, node(in.NodeId), request, answer, func() { c.idle = true })
+		n, err = fs.control.Answer(c, in.Pid, node(in.NodeId), request, answer, func() {
+			if !c.idle {
+				c.idle = true
+				fs.hold.beginWait(c)
+			}
+		})
+		if c.idle && fs.hold.endWait(c) {
+			return postponed
+		}
 	} else {
 		n, err = fs.rings.ioctl(c, in, request, answer)
 	}

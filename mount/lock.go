@@ -95,6 +95,16 @@ func (l *lockOwners) heldThrough(f *file) bool {
 	return len(f.lockers) > 0
 }
 
+// through returns these owners.
+func (l *lockOwners) through(f *file) (owners []uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for o := range f.lockers {
+		owners = append(owners, o.owner)
+	}
+	return owners
+}
+
 // tookThrough reports whether o took locks through f. The kernel reuses owner numbers, so the locks may belong to an
 // earlier owner with the same number.
 func (l *lockOwners) tookThrough(o lockOwner, f *file) bool {
@@ -209,7 +219,13 @@ func (fs *fileSystem) setLock(op string, cancel <-chan struct{}, in *fuse.LkIn, 
 			return c.status(err)
 		}
 	}
+	if wait {
+		fs.hold.beginWait(c)
+	}
 	err = f.Lock(c, spec, wait)
+	if wait && fs.hold.endWait(c) && err != nil && !isClosed(cancel) {
+		return postponed
+	}
 	if errors.Is(err, rfs.ErrWouldBlock) && fs.closing.await(c, closing) {
 		err = f.Lock(c, spec, wait)
 	}

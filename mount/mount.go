@@ -47,6 +47,14 @@ type Config struct {
 	}
 }
 
+func (cfg Config) withDefaults() Config {
+	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
+	if cfg.Options.Cache == CacheAuto && !cfg.Alone {
+		cfg.Options.Cache = CacheNone
+	}
+	return cfg
+}
+
 // A Server is a mount. It serves until it is unmounted, by Unmount or by umount(8).
 type Server struct {
 	cfg   Config
@@ -55,14 +63,14 @@ type Server struct {
 	dev   *device
 	conn  string // number of the kernel's connection
 	ended chan struct{}
+
+	number    uint64       // st_dev of the mount
+	inherited *inheritance // nil unless this process has taken the mount over
 }
 
 // Mount mounts cfg.FS and serves it. Its errors say what is wrong and how to fix it.
 func Mount(cfg Config) (*Server, error) {
-	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
-	if cfg.Options.Cache == CacheAuto && !cfg.Alone {
-		cfg.Options.Cache = CacheNone
-	}
+	cfg = cfg.withDefaults()
 	root := os.Geteuid() == 0
 	if err := host.CheckFUSE(root, cfg.Options.AllowOther); err != nil {
 		return nil, err
@@ -80,45 +88,15 @@ func Mount(cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, mountError(cfg.Point, root, err)
 	}
-	s := &Server{cfg: cfg, point: point, ended: make(chan struct{})}
-	s.fs = newFileSystem(context.Background(), cfg)
-	s.fs.slow, s.fs.job = cfg.FS.Trace(), jobOf(cfg.FS.Meta())
-	s.fs.limited.meta, _ = cfg.FS.Meta().(limitedMeta)
-	s.fs.c = resume.New(cfg.FS, cfg.Alone, s.recalled, cfg.Log)
-	meta, _ := cfg.FS.Meta().(controlserver.Meta)
-	s.fs.control = controlserver.New(s.fs.c, meta, cfg.Network)
-	s.fs.control.Detached, s.fs.control.Root = cfg.Options.Detached, cfg.Root
-	s.fs.openCache(cfg.FS, cfg.Network)
-	s.fs.pins.own = newOwnFiles(point)
-	if s.dev, err = newDevice(fd, fuse.NewProtocolServer(&ownRequests{s.fs, s.fs.pins.own}, s.protocol()), cfg.Root, cfg.Options, cfg.Log); err != nil {
-		s.fs.close()
+	s := &Server{cfg: cfg, point: point}
+	err = s.assemble(func(protocol *fuse.ProtocolServer) (*device, error) {
+		return newDevice(fd, protocol, cfg.Root, cfg.Options, cfg.Log)
+	})
+	if err != nil {
 		return nil, errors.Join(fmt.Errorf("mount on %s: %w", cfg.Point, err), detach(point))
 	}
-	s.fs.pages.drop, s.fs.sizes.store, s.fs.relieve = s.dev.invalidate, s.dev.store, s.dev.relieve
-	s.fs.answerLent, s.fs.fullRead = s.dev.answerLent, s.dev.fullRead
-	s.fs.pages.buffered.on, s.fs.pages.buffered.compare = s.dev.buffers(cfg.Options), s.dev.compare
-	s.fs.pins.start(s.fs, s.dev)
 	s.fs.rings.start(s.fs)
-	watchdog := make(chan func(), 1)
-	go func() {
-		defer close(s.ended)
-		defer metrics.AddSource(s.fs.usage.measure)()
-		if err := s.dev.serve(s.fs.endCalls); err != nil {
-			cfg.Log.Warn("the mount's device could not be closed", "err", err)
-		}
-		(<-watchdog)()
-		s.fs.close()
-	}()
-	if cfg.Options.NoAtime || cfg.Options.ReadOnly {
-		cfg.FS.KeepAtimes()
-	}
-	if cfg.Options.Cache == CacheAuto {
-		go s.fs.dropAtLapse(cfg.FS.Meta().LeaseUntil)
-	}
-	cfg.FS.DialAhead()
-	s.tune()
-	s.fs.limited.open(s.conn, cfg.Options.MaxBackground)
-	watchdog <- s.guard()
+	s.start()
 	neverPoll(point)
 	if cfg.Options.Cache == CacheNone && s.dev.caps&fuse.CAP_DIRECT_IO_ALLOW_MMAP == 0 {
 		cfg.Log.Warn("with cache=none this kernel (before Linux 6.6) refuses most shared mappings: programs that need them, such as SQLite with a WAL, need cache=auto")
@@ -129,6 +107,57 @@ func Mount(cfg Config) (*Server, error) {
 	}
 	cfg.Log.Info("mounted", "point", point, "source", cfg.Source, "cache", cfg.Options.Cache.String(), "max_io", cfg.Options.MaxRead)
 	return s, nil
+}
+
+// assemble makes the parts of the mount, and connects them to the device that open returns.
+func (s *Server) assemble(open func(*fuse.ProtocolServer) (*device, error)) (err error) {
+	cfg := s.cfg
+	s.fs, s.ended = newFileSystem(context.Background(), cfg), make(chan struct{})
+	s.fs.slow, s.fs.job = cfg.FS.Trace(), jobOf(cfg.FS.Meta())
+	s.fs.limited.meta, _ = cfg.FS.Meta().(limitedMeta)
+	s.fs.c = resume.New(cfg.FS, cfg.Alone, s.recalled, cfg.Log)
+	meta, _ := cfg.FS.Meta().(controlserver.Meta)
+	s.fs.control = controlserver.New(s.fs.c, meta, cfg.Network)
+	s.fs.control.Detached, s.fs.control.Root = cfg.Options.Detached, cfg.Root
+	s.fs.openCache(cfg.FS, cfg.Network, s.inherited)
+	s.fs.pins.own = newOwnFiles(s.point)
+	own := &ownRequests{s.fs, s.fs.pins.own}
+	if s.dev, err = open(fuse.NewProtocolServer(own, s.protocol())); err != nil {
+		s.fs.close()
+		return err
+	}
+	s.fs.pages.drop, s.fs.sizes.store, s.fs.relieve = s.dev.invalidate, s.dev.store, s.dev.relieve
+	s.fs.answerLent, s.fs.fullRead = s.dev.answerLent, s.dev.fullRead
+	s.fs.pages.buffered.on, s.fs.pages.buffered.compare = s.dev.buffers(cfg.Options), s.dev.compare
+	s.fs.hold, s.dev.hold.exempt, s.dev.hold.onHeld = &s.dev.hold, own.isOwn, s.fs.noteHeld
+	s.fs.pins.start(s.fs, s.dev)
+	if cfg.Options.NoAtime || cfg.Options.ReadOnly {
+		cfg.FS.KeepAtimes()
+	}
+	cfg.FS.DialAhead()
+	return nil
+}
+
+// start serves the mount in the background.
+func (s *Server) start() {
+	watchdog := make(chan func(), 1)
+	go func() {
+		defer close(s.ended)
+		defer metrics.AddSource(s.fs.usage.measure)()
+		if err := s.dev.serve(s.fs.endCalls); err != nil {
+			s.cfg.Log.Warn("the mount's device could not be closed", "err", err)
+		}
+		(<-watchdog)()
+		s.fs.close()
+	}()
+	if s.cfg.Options.Cache == CacheAuto {
+		go s.fs.dropAtLapse(s.cfg.FS.Meta().LeaseUntil)
+	}
+	if s.inherited == nil {
+		s.tune()
+	}
+	s.fs.limited.open(s.conn, s.cfg.Options.MaxBackground)
+	watchdog <- s.guard()
 }
 
 // guard starts the watchdog, and returns the function that ends it.
@@ -144,6 +173,9 @@ func (s *Server) guard() (stop func()) {
 
 // recalled is called when another client opens a file that is open here, and one of them writes.
 func (s *Server) recalled(ino rfs.InodeID) {
+	if s.inherited.hasNoPages(ino) {
+		return
+	}
 	s.fs.recent.noteChange(uint64(ino))
 	s.fs.pages.recall(ino)
 	s.fs.pins.Loosen(ino)
@@ -185,14 +217,18 @@ func (s *Server) tune() {
 	if err := unix.Statx(unix.AT_FDCWD, s.point, unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st); err != nil {
 		return
 	}
-	s.conn = strconv.Itoa(int(st.Dev_minor)) // the major number is 0 without a block device
-	s.fs.control.SetDevice(unix.Mkdev(st.Dev_major, st.Dev_minor))
+	s.setDevice(unix.Mkdev(st.Dev_major, st.Dev_minor))
 	bdi := fmt.Sprintf("/sys/class/bdi/%d:%d/read_ahead_kb", st.Dev_major, st.Dev_minor)
 	if s.cfg.Options.Cache == CachePage {
 		if err := os.WriteFile(bdi, []byte("4096"), 0); err != nil {
 			s.cfg.Log.Info("the kernel's read-ahead stays as it is", "err", err)
 		}
 	}
+}
+
+func (s *Server) setDevice(number uint64) {
+	s.number, s.conn = number, strconv.Itoa(int(unix.Minor(number))) // the major number is 0 without a block device
+	s.fs.control.SetDevice(number)
 }
 
 // Point returns the absolute path of the mount point.

@@ -99,7 +99,7 @@ func (fs *fileSystem) remove(op string, cancel <-chan struct{}, h *fuse.InHeader
 	fs.recent.noteChange(uint64(a.Inode))
 	// A process may still have it as its working directory, or open with O_PATH, and ask for its attributes.
 	if err == nil && a.Nlink == 0 {
-		fs.removed.Store(uint64(a.Inode), a)
+		fs.removed.Store(uint64(a.Inode), kernelAttr(&a))
 	}
 	return c.status(err)
 }
@@ -175,7 +175,7 @@ func (fs *fileSystem) Rename(cancel <-chan struct{}, in *fuse.RenameIn, name, ne
 	}
 	if err == nil && in.Flags&unix.RENAME_EXCHANGE == 0 && (old.IsDir() || old.Nlink == 1) {
 		old.Nlink = 0
-		fs.removed.Store(uint64(old.Inode), old)
+		fs.removed.Store(uint64(old.Inode), kernelAttr(&old))
 	}
 	return c.status(err)
 }

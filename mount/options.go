@@ -13,6 +13,7 @@ import (
 
 	"rfs/internal/base/when"
 	"rfs/internal/config"
+	"rfs/internal/host"
 	"rfs/internal/host/fusecaps"
 )
 
@@ -105,6 +106,7 @@ type Options struct {
 	Metrics   string // HOST:PORT for /metrics
 	Snapshot  string // name of the snapshot that is mounted
 	AsOf      string // mount the newest snapshot before this time; not parsed yet
+	CPUs      string // the processors on which the program runs, like 0-1:64-65
 	UserNS    bool   // the ids of a user namespace are meant to be those of the cluster
 }
 
@@ -161,6 +163,7 @@ var valued = map[string]func(o *Options, v string) error{
 	"max_background": func(o *Options, v string) (err error) { o.MaxBackground, err = number(v, 1, 65535); return },
 	"rings":          func(o *Options, v string) (err error) { o.Rings, err = number(v, 3, 32768); return },
 	"kernel":         setKernel,
+	"cpus":           setCPUs,
 	"ring_memory":    setRingMemory,
 	"ring_poll":      setRingPoll,
 	"config":         func(o *Options, v string) error { return setText(&o.Config, v) },
@@ -228,6 +231,12 @@ func setCache(o *Options, v string) error {
 		return errors.New("want auto (the default), none (each request goes to the client) or page (the kernel caches what was read)")
 	}
 	return nil
+}
+
+func setCPUs(o *Options, v string) error {
+	o.CPUs = v
+	_, err := host.ParseCPUs(v)
+	return err
 }
 
 func setKernel(o *Options, v string) error {

@@ -30,6 +30,7 @@ type retriever struct {
 
 	gate   sync.RWMutex // workers hold it for reading while they read a request
 	wanted *retrieval   // guarded by gate
+	passed bool         // a successor reads the device; changed under turn and gate
 
 	piping sync.Mutex // guards the pipe, which is empty between two requests
 	pipe   pinned.Pipe
@@ -81,6 +82,9 @@ func (d *device) request(ino rfs.InodeID, off int64, n int, want *retrieval) (in
 	want.done = make(chan struct{})
 	r.turn.Lock()
 	defer r.turn.Unlock()
+	if r.passed {
+		return 0, errPassed
+	}
 	r.await(want)
 	defer r.await(nil)
 	var m struct {
@@ -108,15 +112,22 @@ func (r *retriever) await(want *retrieval) {
 	r.wanted = want
 }
 
-// read reads the next request of a device, other than the answer to a retrieval. It does not wait.
-func (r *retriever) read(device int, b []byte) (int, error) {
+// read reads the next request, other than the answer to a retrieval, and returns its length and its rank. It does not
+// wait.
+func (d *device) read(b []byte) (n int, rank int32, err error) {
+	r := &d.retriever
 	r.gate.RLock()
 	defer r.gate.RUnlock()
-	n, err := r.next(device, b)
-	if r.copies != nil && err == nil {
+	if r.passed {
+		return 0, 0, errPassed
+	}
+	if n, err = r.next(d.fd, b); err != nil {
+		return 0, 0, err
+	}
+	if r.copies != nil {
 		r.copies.begin(asIO(b[:n]))
 	}
-	return n, err
+	return n, d.hold.begin(b[:n]), nil
 }
 
 func (r *retriever) next(device int, b []byte) (int, error) {

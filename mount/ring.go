@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/internal/handover"
 	"rfs/internal/host"
 	"rfs/internal/mountapi/ring"
 	"rfs/internal/observe/trace"
@@ -32,22 +33,33 @@ type rings struct {
 
 // start lets programs connect, unless the options forbid it.
 func (rs *rings) start(fs *fileSystem) {
-	rs.fs = fs
-	o := fs.opts
-	if o.NoRing {
+	if rs.fs = fs; fs.opts.NoRing {
 		return
 	}
-	cfg := hub.Config{Files: rs, AllowOther: o.AllowOther, Memory: host.Memory() / 8, Objects: 4096, Poll: o.RingPoll, Log: fs.log}
+	var err error
+	if rs.hub, err = hub.Start(fs.calls.Any(), rs.config()); err != nil {
+		fs.log.Warn("the mount has no rings: programs that use librfs take the way through FUSE", "err", err)
+	}
+}
+
+// inherit is start for a successor.
+func (rs *rings) inherit(fs *fileSystem, x *handover.Rings, fds handover.Descriptors, files map[uint64]hub.File) (err error) {
+	if rs.fs = fs; x != nil {
+		rs.hub, err = hub.Import(fs.calls.Any(), rs.config(), x, fds, files)
+	}
+	return err
+}
+
+func (rs *rings) config() hub.Config {
+	o := &rs.fs.opts
+	cfg := hub.Config{Files: rs, AllowOther: o.AllowOther, Memory: host.Memory() / 8, Objects: 4096, Poll: o.RingPoll, Log: rs.fs.log}
 	if o.RingMemory > 0 {
 		cfg.Memory = o.RingMemory
 	}
 	if o.Rings > 0 {
 		cfg.Objects = o.Rings
 	}
-	var err error
-	if rs.hub, err = hub.Start(fs.calls.Any(), cfg); err != nil {
-		fs.log.Warn("the mount has no rings: programs that use librfs take the way through FUSE", "err", err)
-	}
+	return cfg
 }
 
 func (rs *rings) close() {

@@ -69,13 +69,17 @@ func (ss *spaces) enter(dir rfs.InodeID, name string, a *attr.Attr) {
 	if j == nil && ss.jobOf(a.Inode) == nil {
 		return
 	}
-	s := &ss.shards[uint64(a.Inode)%uint64(len(ss.shards))]
+	ss.add(a.Inode, j, 1)
+}
+
+func (ss *spaces) add(ino rfs.InodeID, j *job, lookups uint64) {
+	s := &ss.shards[uint64(ino)%uint64(len(ss.shards))]
 	s.Lock()
 	defer s.Unlock()
 	if s.of == nil {
 		s.of = map[rfs.InodeID]inSpace{}
 	}
-	s.of[a.Inode] = inSpace{j, s.of[a.Inode].lookups + 1}
+	s.of[ino] = inSpace{j, s.of[ino].lookups + lookups}
 }
 
 func (ss *spaces) forget(ino rfs.InodeID, lookups uint64) {

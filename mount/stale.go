@@ -143,39 +143,54 @@ func (fs *fileSystem) lookupAndKeep(c context.Context, dir rfs.InodeID, name str
 			}
 			continue
 		}
-		f, err := fs.c.Open(c, a.Inode, client.OpenRead)
-		if err == nil {
-			id := fs.files.add(&file{File: f})
-			time.AfterFunc(retryTime, func() {
-				if f, ok := fs.files.remove(id); ok {
-					_ = f.Close(fs.base) // it was open for reading: no bytes can be lost
-				}
-			})
-		}
-		if !isGone(err) {
+		if err := fs.keepOpen(c, a.Inode); !isGone(err) {
 			return a, err
 		}
 	}
 }
 
+func (fs *fileSystem) keepOpen(c context.Context, ino rfs.InodeID) error {
+	f, err := fs.c.Open(c, ino, client.OpenRead)
+	if err != nil {
+		return err
+	}
+	id := fs.files.add(&file{File: f})
+	time.AfterFunc(retryTime, func() {
+		if f, ok := fs.files.remove(id); ok {
+			_ = f.Close(fs.base) // it was open for reading: no bytes can be lost
+		}
+	})
+	return nil
+}
+
 // A foundInode is a symbolic link or special file that lookupAndKeep found for a retrying thread.
 type foundInode struct {
-	attr   attr.Attr
+	attr   *fuse.Attr
 	target string // set for a symbolic link
 }
 
 // keepFound caches a symbolic link or special file for 1 s, because another client may replace it before the thread
 // asks about it.
 func (fs *fileSystem) keepFound(c context.Context, a *attr.Attr) (err error) {
-	f := &foundInode{attr: *a}
+	f := &foundInode{attr: kernelAttr(a)}
 	if a.Type() == attr.TypeLink {
 		if f.target, err = fs.c.Readlink(c, a.Inode); err != nil {
 			return err
 		}
 	}
-	fs.retries.found.Store(f.attr.Inode, f)
-	time.AfterFunc(retryTime, func() { fs.retries.found.CompareAndDelete(f.attr.Inode, f) })
+	fs.retries.keep(a.Inode, f)
 	return nil
+}
+
+func (r *retries) keep(ino rfs.InodeID, f *foundInode) {
+	r.found.Store(ino, f)
+	time.AfterFunc(retryTime, func() { r.found.CompareAndDelete(ino, f) })
+}
+
+func kernelAttr(a *attr.Attr) *fuse.Attr {
+	out := new(fuse.Attr)
+	fillAttr(out, a)
+	return out
 }
 
 func isGone(err error) bool { return errors.Is(err, rfs.ErrNotFound) || errors.Is(err, rfs.ErrStale) }
@@ -197,11 +212,11 @@ func (c *call) pathStatus(err error) fuse.Status {
 // returns false if it has none.
 func (fs *fileSystem) lastAttr(h *fuse.InHeader, out *fuse.Attr) bool {
 	if last, ok := fs.removed.Load(h.NodeId); ok {
-		fillAttr(out, new(last.(attr.Attr)))
+		*out = *last.(*fuse.Attr)
 		return true
 	}
 	if last, ok := fs.retries.found.Load(node(h.NodeId)); ok {
-		fillAttr(out, &last.(*foundInode).attr)
+		*out = *last.(*foundInode).attr
 		return true
 	}
 	// The kernel may have cached a name that refers to another inode by now.
@@ -218,5 +233,13 @@ func (fs *fileSystem) timesIn(dir uint64) client.KernelTimes {
 	if fs.nodes.isDoubled(dir) {
 		return keepNothing{}
 	}
-	return fs.times
+	return fs.times()
+}
+
+// times returns how long the kernel may keep names and attributes. A successor of the mount would not wait for them.
+func (fs *fileSystem) times() client.KernelTimes {
+	if fs.hold.near.Load() {
+		return keepNothing{}
+	}
+	return fs.granted
 }

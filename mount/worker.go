@@ -42,12 +42,16 @@ const (
 
 // serve answers requests until the mount has ended and all are answered. It calls over as soon as the mount has ended.
 func (d *device) serve(over func()) error {
-	d.calls, d.ended = make(chan struct{}), make(chan struct{})
+	d.listens.Store(false)
 	d.relieve()
 	<-d.ended
 	over()
 	d.workers.Wait()
 	d.retriever.pipe.Close()
+	if d.retriever.passed { // the close waits for drops, and they may wait for the successor
+		go d.file.Close()
+		return nil
+	}
 	return d.file.Close()
 }
 
@@ -94,7 +98,7 @@ func (w *worker) answerAll() (listens bool) {
 		if w.found++; w.found%inARow == 0 || len(w.in) > smallFile || maxReplyPayload(w.in) > smallFile {
 			d.relieve()
 		}
-		if w.answer(); !d.listens.Swap(true) {
+		if w.answerOrHold(); !d.listens.Swap(true) {
 			return true
 		}
 	}
@@ -147,6 +151,7 @@ type worker struct {
 	// the end of that page, so that its payload is page-aligned. Longer requests and replies use pooled memory.
 	small []byte
 	in    []byte
+	rank  int32            // of that request, for the hold
 	large *[largeSize]byte // the pooled buffer that backs w.in, or nil
 
 	ready func(fd uintptr) bool // w.poll, bound once to avoid allocations
@@ -184,10 +189,9 @@ func (w *worker) poll(uintptr) bool {
 func (w *worker) read() {
 	w.large = w.d.large.Get().(*[largeSize]byte)
 	b := w.large[pageSize-writeIn:] // a WRITE's payload begins on a page
-	n, err := w.d.retriever.read(w.d.fd, b)
-	w.err = err
-	if err != nil {
-		n, w.found = 0, 0
+	var n int
+	if n, w.rank, w.err = w.d.read(b); w.err != nil {
+		w.found = 0
 	}
 	w.in = b[:n]
 	if n <= pageSize-outHeader {
@@ -213,8 +217,17 @@ type middleAnswer [pageSize + smallFile + pageSize]byte
 
 var middleAnswers = invariants.Pool{New: func() any { return new(middleAnswer) }}
 
-// answer carries out the request. The next request reuses the buffers, so a handler must copy anything that it keeps.
-func (w *worker) answer() {
+// answerOrHold ends the worker's request.
+func (w *worker) answerOrHold() {
+	for !w.d.hold.takes(w.in, w.rank) && !w.answer() {
+	}
+	w.release()
+	w.d.hold.end(w.rank)
+}
+
+// answer carries out the request, and returns false if it was postponed. The next request reuses the buffers, so a
+// handler must copy anything that it keeps.
+func (w *worker) answer() bool {
 	var in fuse.ReadIn
 	copies := w.d.retriever.copies
 	if copies != nil {
@@ -235,18 +248,21 @@ func (w *worker) answer() {
 	}
 	w.ins[0], w.outs[0] = w.in, out
 	n, _ := w.d.fs.HandleRequest(w.ins[:], w.outs[:])
+	status := fuse.Status(-(*fuse.OutHeader)(unsafe.Pointer(&out[0])).Status)
+	if n > 0 && status == postponed {
+		return false
+	}
 	invariants.Spoil(w.in)
 	defer invariants.Spoil(out[:n])
 	w.release()
-	// Some requests need no reply, and some handlers send their own.
-	if n == 0 || (*fuse.OutHeader)(unsafe.Pointer(&out[0])).Status == -int32(answered) {
-		return
-	}
-	if copies != nil {
+	switch {
+	case n == 0 || status == answered: // some requests need no reply, and some handlers send their own
+	case copies != nil:
 		copies.send(w.d, in, out[:n])
-	} else {
+	default:
 		w.d.send(out[:n])
 	}
+	return true
 }
 
 func (d *device) send(answer []byte) {

@@ -2,6 +2,10 @@ package main
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,6 +15,7 @@ import (
 	"rfs/internal/base/when"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/internal/handover"
 	"rfs/mount"
 )
 
@@ -23,7 +28,8 @@ Options for -o and /etc/fstab:
     soft, timeo=N              fail with EIO after N tenths of a second instead
     ro, noatime, noexec, suid, dev
                                as for other file systems; suid and dev are off by default
-    remount                    change these five options of a mount: rfs mount -o remount,ro DIR
+    remount                    change these five options of a mount: rfs mount -o remount,ro DIR.
+                               Through mount(8), as by systemctl reload, it also upgrades to the installed rfs
     strictatime                update the access time whenever a file was read, not only as relatime does
     allow_other, noallow_other let other users use the mount, or not (default for root: allow_other)
     dirsync                    tell the cluster of each new, removed or renamed file before the call returns.
@@ -48,6 +54,7 @@ Options for -o and /etc/fstab:
                                the node's memory), and rings, buffers and connections (default 4096)
     ring_poll=TIME             watch a ring that long for its next request, e.g. 50us; it keeps a processor
                                busy (default 0)
+    cpus=LIST                  run only on these processors, e.g. 0-1:64-65 (default: those of the command)
     detached                   answer the commands of processes that do not see the mount; for rfs job stage-in
     userns                     mount as the root of a user namespace, and take its ids for those of the cluster
     kernel=VERSION             use only what FUSE offers in this Linux, e.g. 5.14, to try a job as on older nodes
@@ -59,9 +66,7 @@ Options for -o and /etc/fstab:
     metrics=HOST:PORT          serve /metrics for Prometheus and /debug/pprof at this address (default: none)`
 
 func newMount(o *options) *cobra.Command {
-	var lists []string
-	var source, job, asOf string
-	var background bool
+	var m mounting
 	c := &cobra.Command{
 		Use:   "mount DIR",
 		Short: "Mount the file system",
@@ -73,47 +78,101 @@ metadata replicas HOST:PORT,..., or "rfs" for the default configuration.
 
 With --job the mount shows only the space of a job (rfs job create), and all that it does is counted for the job.
 
+With --upgrade this program takes over a running mount, and reads its configuration again. Jobs keep their open files,
+locks and mappings, and notice only a pause. If the new process fails to take over, the old one goes on.
+
 ` + mountHelp + "\n\n" + cli.ExitHelp,
 		Example: `  rfs mount /scratch
   rfs mount --job 4711 /scratch
   rfs mount --job 4711 --as-of 14:00 /mnt/then
   rfs mount --background -o noatime,soft,timeo=600 /scratch
+  rfs mount --upgrade
   mount -t rfs /etc/rfs/client.toml /scratch
   echo '/etc/rfs/client.toml /scratch rfs _netdev,nofail 0 0' >> /etc/fstab`,
-		Args: cli.Args(cobra.ExactArgs(1)),
+		Args: cli.Args(func(c *cobra.Command, args []string) error {
+			if m.upgrade {
+				return cobra.MaximumNArgs(1)(c, args)
+			}
+			return cobra.ExactArgs(1)(c, args)
+		}),
 		RunE: func(c *cobra.Command, args []string) error {
-			if c.Flags().Changed("as-of") {
-				if _, err := when.ParseTime(asOf, time.Now()); err != nil {
-					return cli.Usage("--as-of %s: %w", cli.Name(asOf), err)
-				}
-				lists = append(lists, "as_of="+asOf)
+			if m.upgrade {
+				return upgradeMounts(o, c, args)
 			}
-			opts := strings.Join(lists, ",")
-			// An empty --job is probably a script's unset variable. Accepting it would mount the whole file system.
-			if job == "" && c.Flags().Changed("job") {
-				return cli.Usage("mount --job: the name of the job is empty")
-			}
-			if mo, err := mount.ParseOptions(mount.Options{}, opts, true); err == nil && mo.Remount {
-				return mount.Remount(args[0], opts, false)
-			}
-			if background {
-				flags := append(mountFlags(o), "-o", opts)
-				if job != "" {
-					flags = append(flags, "--job", job)
-				}
-				return mountd.MountInBackground(c.Context(), flags, args[0], 0)
-			}
-			return mountd.Serve(c.Context(), mountd.Request{Dir: args[0], Options: opts, Source: source, Job: job, Verbose: o.verbose, Config: o.mountConfig})
+			return m.run(o, c, args[0])
 		},
 	}
-	c.Flags().StringArrayVarP(&lists, "options", "o", nil, "mount `OPTIONS`, separated by commas")
-	c.Flags().BoolVarP(&background, "background", "b", false, "return once the file system is mounted")
-	c.Flags().StringVar(&job, "job", "", "mount only the space of `JOB`")
+	c.Flags().StringArrayVarP(&m.lists, "options", "o", nil, "mount `OPTIONS`, separated by commas")
+	c.Flags().BoolVarP(&m.background, "background", "b", false, "return once the file system is mounted")
+	c.Flags().StringVar(&m.job, "job", "", "mount only the space of `JOB`")
 	_ = c.RegisterFlagCompletionFunc("job", o.complete(jobNames))
-	c.Flags().StringVar(&asOf, "as-of", "", asOfHelp)
-	c.Flags().StringVar(&source, "source", "", "device name for /proc/mounts")
+	c.Flags().StringVar(&m.asOf, "as-of", "", asOfHelp)
+	c.Flags().BoolVar(&m.upgrade, "upgrade", false, "let this program take over the running mount on DIR, or all of your mounts")
+	c.Flags().StringVar(&m.source, "source", "", "device name for /proc/mounts")
 	_ = c.Flags().MarkHidden("source") // mount.rfs uses it
+	c.Flags().BoolVar(&m.takeOver, mountd.TakeOverFlag, false, "be the successor of the mount that has started this process")
+	_ = c.Flags().MarkHidden(mountd.TakeOverFlag)
 	return c
+}
+
+// mounting has the flags of `rfs mount`.
+type mounting struct {
+	lists                         []string
+	source, job, asOf             string
+	background, upgrade, takeOver bool
+}
+
+func (m *mounting) run(o *options, c *cobra.Command, dir string) error {
+	if c.Flags().Changed("as-of") {
+		if _, err := when.ParseTime(m.asOf, time.Now()); err != nil {
+			return cli.Usage("--as-of %s: %w", cli.Name(m.asOf), err)
+		}
+		m.lists = append(m.lists, "as_of="+m.asOf)
+	}
+	opts := strings.Join(m.lists, ",")
+	// An empty --job is probably a script's unset variable. Accepting it would mount the whole file system.
+	if m.job == "" && c.Flags().Changed("job") {
+		return cli.Usage("mount --job: the name of the job is empty")
+	}
+	if mo, err := mount.ParseOptions(mount.Options{}, opts, true); err == nil && mo.Remount {
+		return mount.Remount(dir, opts, false)
+	}
+	flags := append(mountFlags(o), "-o", opts)
+	if m.job != "" {
+		flags = append(flags, "--job", m.job)
+	}
+	if m.background {
+		return mountd.MountInBackground(c.Context(), flags, dir, 0)
+	}
+	if o.verbose {
+		flags = append(flags, "--verbose")
+	}
+	r := mountd.Request{Dir: dir, Options: opts, Source: m.source, Job: m.job, Verbose: o.verbose, Flags: flags, Config: o.mountConfig}
+	if m.takeOver {
+		return mountd.TakeOver(c.Context(), r)
+	}
+	return mountd.Serve(c.Context(), r)
+}
+
+// upgradeMounts carries out `rfs mount --upgrade`.
+func upgradeMounts(o *options, c *cobra.Command, args []string) error {
+	for _, flag := range []string{"options", "background", "job", "as-of"} {
+		if c.Flags().Changed(flag) {
+			return cli.Usage("mount --upgrade keeps the mount as it was made: leave --%s out", flag)
+		}
+	}
+	if slices.Contains(args, "") { // a script's unset variable must not mean all mounts
+		return cli.Usage("mount --upgrade: the directory is empty")
+	}
+	program, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	done, err := mountd.Upgrade(c.Context(), cmp.Or(args...), handover.Upgrade{Program: program}, c.ErrOrStderr())
+	if len(done) == 0 && err == nil {
+		fmt.Fprintln(c.ErrOrStderr(), "rfs: you have no mount of rfs on this node")
+	}
+	return errors.Join(err, answer(o, c, append([]mountd.Upgraded{}, done...), nil, mountd.ShowUpgraded))
 }
 
 // mountFlags converts o back into command-line flags for the background process.

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"errors"
+	"os"
 	"path/filepath"
 	"strings"
 
@@ -8,6 +10,7 @@ import (
 
 	"rfs/cmd/internal/mountd"
 	"rfs/internal/cli"
+	"rfs/internal/handover"
 	"rfs/mount"
 )
 
@@ -35,7 +38,7 @@ func newMountHelper() *cobra.Command {
 				return err
 			}
 			if mo.Remount {
-				return mount.Remount(args[1], opts, sloppy)
+				return reload(c, args[1], opts, sloppy)
 			}
 			if sloppy {
 				opts += ",x-rfs-sloppy"
@@ -50,6 +53,20 @@ func newMountHelper() *cobra.Command {
 	c.Flags().BoolVarP(&noMtab, "no-mtab", "n", false, "accepted for mount(8); has no effect")
 	c.Flags().BoolVarP(&verbose, "verbose", "v", false, "accepted for mount(8); has no effect")
 	return c
+}
+
+// reload remounts, which is how systemd reloads a mount. If the mount runs another program than this one, and takes
+// upgrades, this program takes it over.
+func reload(c *cobra.Command, dir, opts string, sloppy bool) error {
+	program, err := os.Executable()
+	if err := errors.Join(err, mount.Remount(dir, opts, sloppy)); err != nil {
+		return err
+	}
+	done, err := mountd.Upgrade(c.Context(), dir, handover.Upgrade{Program: program, IfOther: true}, c.ErrOrStderr())
+	if mountd.ShowUpgraded(c.OutOrStdout(), done); errors.Is(err, mountd.ErrNoUpgrade) {
+		return nil
+	}
+	return err
 }
 
 // sourceOptions returns the options for a mount source: a configuration file, a list of metadata replicas, or "rfs".

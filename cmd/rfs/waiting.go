@@ -60,6 +60,9 @@ func (o *options) jobConfigOf(c *cobra.Command, args []string) (config.Client, e
 
 // mountConfigOf returns the configuration of `rfs mount`.
 func (o *options) mountConfigOf(c *cobra.Command, _ []string) (config.Client, error) {
+	if c.Flags().Changed("upgrade") {
+		return config.Client{}, errors.New("each mount has its own configuration")
+	}
 	lists, err := c.Flags().GetStringArray("options")
 	if err != nil {
 		return config.Client{}, err

@@ -34,6 +34,8 @@ type Config struct {
 	// Size is the maximum disk space that the store uses, in bytes.
 	Size int64
 	Log  *slog.Logger // default: none
+	// After, if set, is closed when another process has released the directory. Open does not wait then.
+	After <-chan struct{}
 }
 
 const (
@@ -119,6 +121,13 @@ func Open(cfg Config) *Store {
 	s.admission.clock = apart * s.segmentSize // start later than the last use (0) of segments loaded from disk
 	s.unpublish = metrics.AddSource(s.measure)
 	tried := make(chan struct{}, 1)
+	if cfg.After != nil {
+		go func() {
+			_ = pause.Await(ctx, cfg.After) // run also ends a store that is closed
+			s.run(ctx, tried)
+		}()
+		return s
+	}
 	go s.run(ctx, tried)
 	pause.Until(ctx, openTime, tried)
 	return s

@@ -20,7 +20,8 @@ type Mount struct {
 	Device                       string // major:minor
 	Root                         string // the directory of the file system that appears at the mount point
 	Point, Options, Type, Source string
-	Discard                      bool // the file system has the option discard
+	Discard                      bool   // the file system has the option discard
+	User                         string // the id of the user who has made a FUSE mount
 }
 
 // ReadMounts parses a mount table, in which each mount is listed after the mounts that it hides. This is the only such
@@ -33,7 +34,9 @@ func ReadMounts(table string) (all []Mount, _ error) {
 		left, right, _ := strings.Cut(line, " - ")
 		if l, r := strings.Split(left, " "), strings.Split(right, " "); len(l) >= 6 && len(r) >= 2 {
 			discard := slices.Contains(strings.Split(strings.TrimSpace(r[len(r)-1]), ","), "discard")
-			all = append(all, Mount{l[2], unescape(l[3]), unescape(l[4]), l[5], r[0], unescape(r[1]), discard})
+			_, user, _ := strings.Cut(r[len(r)-1], ",user_id=")
+			user, _, _ = strings.Cut(user, ",")
+			all = append(all, Mount{l[2], unescape(l[3]), unescape(l[4]), l[5], r[0], unescape(r[1]), discard, user})
 		}
 	}
 	return all, err

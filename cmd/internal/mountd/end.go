@@ -37,31 +37,31 @@ func Unmount(ctx context.Context, dir string, lazy, rmdir bool, notice io.Writer
 	return errors.Join(err, wait())
 }
 
-// endSocket returns the name of the socket of the mount at dir.
-func endSocket(dir string) (string, error) {
+// deviceOf returns the st_dev of a path. It sends no request to a mount on that path.
+func deviceOf(path string) (uint64, error) {
 	var st unix.Statx_t
-	err := unix.Statx(unix.AT_FDCWD, dir, unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st)
-	return fmt.Sprintf("@rfs-mount-%d:%d", st.Dev_major, st.Dev_minor), err
+	err := unix.Statx(unix.AT_FDCWD, path, unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st)
+	return unix.Mkdev(st.Dev_major, st.Dev_minor), err
 }
 
-// announceEnd opens the socket on which others wait for the end of the mount at dir. The caller closes it when all
-// data is written.
-func announceEnd(dir string) (net.Listener, error) {
-	name, err := endSocket(dir)
-	if err != nil {
-		return nil, err
-	}
-	return new(net.ListenConfig).Listen(context.Background(), "unix", name)
+func endSocket(device uint64) string {
+	return fmt.Sprintf("@rfs-mount-%d:%d", unix.Major(device), unix.Minor(device))
+}
+
+// announceEnd opens the socket on which others wait for the end of a mount. The caller closes it when all data is
+// written.
+func announceEnd(device uint64) (*net.UnixListener, error) {
+	return net.ListenUnix("unix", &net.UnixAddr{Name: endSocket(device)})
 }
 
 // AwaitEnd returns a function that waits until the process of the mount at dir has finished, or ctx ends. The
 // function returns at once if the process has no socket: if it has died, is of release 0.1, or is `rfs dev`.
 func AwaitEnd(ctx context.Context, dir string, notice io.Writer) (wait func() error) {
-	name, err := endSocket(dir)
+	device, err := deviceOf(dir)
 	if err != nil {
 		return func() error { return nil }
 	}
-	c, err := new(net.Dialer).DialContext(ctx, "unix", name)
+	c, err := new(net.Dialer).DialContext(ctx, "unix", endSocket(device))
 	if err != nil {
 		return func() error { return nil }
 	}

@@ -57,7 +57,7 @@ func mountLog(path, dir string, verbose bool) (*slog.Logger, func(), error) {
 		level = "debug"
 	}
 	cfg := config.Log{Level: level, Format: "text"}
-	if path == "" && os.Getenv(ReadyFD) == "" {
+	if path == "" && inForeground() {
 		return node.NewLogger(os.Stderr, cfg), func() {}, nil
 	}
 	f, err := openMountLog(path, dir, priorityInfo)

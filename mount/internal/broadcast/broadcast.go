@@ -250,3 +250,13 @@ func (s *Swarms) Close() {
 	s.mu.Unlock()
 	s.wg.Wait()
 }
+
+// Busy reports whether the mount takes part in a broadcast. The receiver may be nil.
+func (s *Swarms) Busy() bool {
+	if s == nil {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.all) > 0
+}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/handover"
 	"rfs/internal/mountapi/control"
 	"rfs/internal/tree/permit"
 	"rfs/raftmeta/attr"
@@ -71,4 +72,22 @@ func (s *Server) BirthOf(tid uint32, dir rfs.InodeID, name string) attr.Birth {
 	w.all = slices.DeleteFunc(w.all, func(x wish) bool { return time.Since(x.at) > wishLife })
 	w.any.Store(len(w.all) > 0)
 	return attr.Birth{Spread: slices.ContainsFunc(w.all, func(x wish) bool { return x.tid == tid && x.dir == dir && x.name == name })}
+}
+
+// Export describes the wishes for a successor of the mount. The server remembers nothing else.
+func (s *Server) Export() (all []handover.Wish) {
+	s.wishes.mu.Lock()
+	defer s.wishes.mu.Unlock()
+	for _, x := range s.wishes.all {
+		all = append(all, handover.Wish{Thread: x.tid, Dir: x.dir, Name: x.name})
+	}
+	return all
+}
+
+// Import is the inverse of Export. Call it before the first request.
+func (s *Server) Import(all []handover.Wish) {
+	for _, x := range all {
+		s.wishes.all = append(s.wishes.all, wish{x.Thread, x.Dir, x.Name, time.Now()})
+	}
+	s.wishes.any.Store(len(all) > 0)
 }

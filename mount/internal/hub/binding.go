@@ -47,10 +47,15 @@ func (bs *Bindings) bind(s *session, f File) (uint32, error) {
 	if err != nil {
 		return 0, err
 	}
+	bs.add(s, id, f)
+	return id, nil
+}
+
+// add makes a binding. The mu of both is held, or they are not in use yet.
+func (bs *Bindings) add(s *session, id uint32, f File) {
 	b := &binding{of: s, id: id, file: f, idle: make(chan struct{})}
 	b.users.Store(1)
 	bs.list, s.files[id] = append(bs.list, b), b
-	return id, nil
 }
 
 // Unbind ends the file's bindings, and waits for their requests. Requests that are still queued in a ring will get

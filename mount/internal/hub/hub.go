@@ -51,9 +51,14 @@ type Hub struct {
 	cfg    Config
 	hello  ring.Hello
 	limits limits
+	ctx    context.Context // ends with the hub
 	stop   context.CancelFunc
 	serves sync.WaitGroup
 	counts counts
+
+	listener *net.UnixListener
+	held     atomic.Pointer[chan struct{}] // nil, or the channel that Resume closes
+	busy     atomic.Int32                  // 1 while a connection may be accepted
 
 	lingering atomic.Int32 // number of rings that are spinning in linger
 
@@ -63,19 +68,23 @@ type Hub struct {
 
 // Start listens on a new socket. Requests end with ctx.
 func Start(ctx context.Context, cfg Config) (*Hub, error) {
-	name := "rfs-ring-" + rand.Text()
-	l, err := net.ListenUnix("unixpacket", &net.UnixAddr{Name: "@" + name})
+	l, err := net.ListenUnix("unixpacket", &net.UnixAddr{Name: "@rfs-ring-" + rand.Text()})
 	if err != nil {
 		return nil, err
 	}
-	h := &Hub{cfg: cfg, sessions: map[ring.Token]*session{}}
-	h.limits.init(amount{cfg.Memory, cfg.Objects})
-	h.hello.Version, h.hello.NameLen = ring.Version, uint32(copy(h.hello.Name[:], name))
-	ctx, h.stop = context.WithCancel(ctx)
-	context.AfterFunc(ctx, func() { _ = l.Close() })
-	context.AfterFunc(ctx, metrics.AddSource(h.measure))
-	h.serves.Go(func() { h.accept(ctx, l) })
+	h := newHub(ctx, cfg, l)
+	h.serves.Go(func() { h.accept(h.ctx) })
 	return h, nil
+}
+
+func newHub(ctx context.Context, cfg Config, l *net.UnixListener) *Hub {
+	h := &Hub{cfg: cfg, listener: l, sessions: map[ring.Token]*session{}}
+	h.limits.init(amount{cfg.Memory, cfg.Objects})
+	h.hello.Version, h.hello.NameLen = ring.Version, uint32(copy(h.hello.Name[:], l.Addr().String()[1:]))
+	h.ctx, h.stop = context.WithCancel(ctx)
+	context.AfterFunc(h.ctx, func() { _ = l.Close() })
+	context.AfterFunc(h.ctx, metrics.AddSource(h.measure))
+	return h
 }
 
 // Close ends all sessions, and waits for their requests.
@@ -87,21 +96,23 @@ func (h *Hub) Close() {
 // Hello returns the answer to ring.HelloCommand.
 func (h *Hub) Hello() *ring.Hello { return &h.hello }
 
-func (h *Hub) accept(ctx context.Context, l *net.UnixListener) {
-	for {
-		conn, err := l.AcceptUnix()
+func (h *Hub) accept(ctx context.Context) {
+	for h.beginWork(ctx, &h.busy) {
+		conn, err := h.listener.AcceptUnix()
 		if err == nil {
-			h.serves.Go(func() { h.serve(ctx, conn) })
-		} else if !pause.For(ctx, 100*time.Millisecond) { // back off: the process may be out of descriptors
+			h.greet(ctx, conn)
+		}
+		h.busy.Add(-1)
+		// Back off, unless Hold has ended the wait: the process may be out of descriptors.
+		if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) && !pause.For(ctx, 100*time.Millisecond) {
 			return
 		}
 	}
 }
 
-// serve runs a session from start to end.
-func (h *Hub) serve(ctx context.Context, conn *net.UnixConn) {
-	defer conn.Close() // last, since it tells the program that no request is under way
-	s := &session{hub: h, conn: conn, queues: map[uint32]*queue{}, regions: map[uint32]*Region{}, files: map[uint32]*binding{}}
+// greet starts a session, or refuses it. It does not wait, since the first answer fits into any socket.
+func (h *Hub) greet(ctx context.Context, conn *net.UnixConn) {
+	s := h.newSession(conn)
 	peer, err := syscalls.Peer(conn)
 	if err == nil && !h.cfg.AllowOther && int(peer.Uid) != os.Geteuid() {
 		err = unix.EACCES
@@ -112,17 +123,31 @@ func (h *Hub) serve(ctx context.Context, conn *net.UnixConn) {
 	}
 	if err != nil {
 		_ = s.answer(0, err)
+		_ = conn.Close()
 		return
 	}
-	defer h.limits.give(s.user, 0)
 	_, _ = rand.Read(s.token[:]) // it never fails
+	h.add(s)
+	_ = s.answer(0, nil) // the first read fails for the same reason
+	h.serves.Go(func() { s.run(ctx) })
+}
+
+func (h *Hub) newSession(conn *net.UnixConn) *session {
+	return &session{hub: h, conn: conn, queues: map[uint32]*queue{}, regions: map[uint32]*Region{}, files: map[uint32]*binding{}}
+}
+
+func (h *Hub) add(s *session) {
 	h.mu.Lock()
+	defer h.mu.Unlock()
 	h.sessions[s.token] = s
-	h.mu.Unlock()
-	s.run(ctx)
+}
+
+func (h *Hub) remove(s *session) {
 	h.mu.Lock()
 	delete(h.sessions, s.token)
 	h.mu.Unlock()
+	h.limits.give(s.user, 0)
+	_ = s.conn.Close() // last, since it tells the program that no request is under way
 }
 
 // hasThread reports whether a thread belongs to the program. It returns false if either is outside the mount's pid

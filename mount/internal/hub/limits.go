@@ -41,7 +41,8 @@ func (l *limits) init(each amount) {
 	var files unix.Rlimit
 	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &files) // it fails for bad arguments only
 	l.each, l.users = each, map[uint32]*user{}
-	l.all = amount{4 * min(each.bytes, 1<<60), min(4*each.objects, maxObjects, int(min(files.Cur/2, maxObjects)))}
+	// A ring takes two descriptors, and the mount keeps half of them.
+	l.all = amount{4 * min(each.bytes, 1<<60), min(4*each.objects, maxObjects, int(min(files.Cur/4, maxObjects)))}
 }
 
 // take charges one object of the given size to a user, or fails with EDQUOT.

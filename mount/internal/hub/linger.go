@@ -2,6 +2,7 @@ package hub
 
 import (
 	"runtime"
+	"sync"
 	"time"
 )
 
@@ -14,7 +15,7 @@ const lingerTime = 25 * time.Microsecond
 func (q *queue) linger() {
 	h := q.of.hub
 	defer h.lingering.Add(-1)
-	if h.lingering.Add(1) > mostLingering {
+	if h.lingering.Add(1) > mostLingering() {
 		return
 	}
 	for began := time.Now(); !q.hasRequests(); {
@@ -24,4 +25,5 @@ func (q *queue) linger() {
 	}
 }
 
-var mostLingering = int32(runtime.GOMAXPROCS(0) / 2)
+// mostLingering is first called after the mount has chosen its processors.
+var mostLingering = sync.OnceValue(func() int32 { return int32(runtime.GOMAXPROCS(0) / 2) })

@@ -73,8 +73,10 @@ func (q *queue) start(ctx context.Context) {
 			q.of.end()
 		}
 		q.tasks.Wait()
-		q.Ended.Store(1)
-		q.Wake()
+		if !q.of.hub.isPassed() {
+			q.Ended.Store(1)
+			q.Wake()
+		}
 		q.memory.release()
 	}()
 }
@@ -91,10 +93,14 @@ func (q *queue) run(ctx context.Context) {
 	}
 	for err == nil && ctx.Err() == nil {
 		q.poll(ctx)
-		if err = bell.Read(ready); err == nil && !q.startSubmitted(ctx) {
+		if bell.Read(ready) != nil || !q.of.hub.beginWork(ctx, &q.of.busy) {
+			return
+		}
+		if !q.startSubmitted(ctx) {
 			q.of.hub.cfg.Log.Debug("a program has more requests than its ring has entries; its session ends", "pid", q.of.by.PID)
 			return
 		}
+		q.of.busy.Add(-1)
 	}
 }
 
@@ -174,7 +180,9 @@ func (q *queue) spawn(ctx context.Context, ops []Op) {
 	tasks := q.of.user.tasks
 	select {
 	case tasks <- struct{}{}:
+		q.of.busy.Add(1)
 		q.tasks.Go(func() {
+			defer q.of.busy.Add(-1)
 			parallel.GrowStack()
 			q.carryOut(ctx, ops)
 			<-tasks

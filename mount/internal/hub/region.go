@@ -16,46 +16,55 @@ type Region struct {
 
 	of     *session
 	id     uint32
+	fd     int // the memfd, for a successor of the mount
 	memory []byte
 	users  atomic.Int32 // refcount: one for the owning session or ring, and one per request
 	keep   bool         // the last release leaves the pages for the program
 }
 
-// share makes a region within the user's limits, and returns its memfd.
-func (s *session) share(name string, size int) (r *Region, fd int, err error) {
-	r = &Region{of: s}
-	r.users.Store(1)
+// share makes a new region.
+func (s *session) share(name string, size int) (*Region, error) {
 	s.mu.Lock()
-	r.id, err = s.number()
+	id, err := s.number()
 	s.mu.Unlock()
-	if err == nil {
-		_, err = s.hub.limits.take(s.by.UID, int64(size))
-	}
 	if err != nil {
-		return nil, -1, err
+		return nil, err
 	}
-	if r.memory, fd, err = sealedMemory(name, size); err != nil {
-		s.hub.limits.give(s.user, int64(size))
-	}
-	r.InPlace.Bytes = r.memory
-	return r, fd, err
+	return s.mapRegion(id, size, func() (int, error) { return sealedMemory(name, size) })
 }
 
-// sealedMemory maps a new memfd whose size nobody can change. It touches no page.
-func sealedMemory(name string, size int) (memory []byte, fd int, err error) {
+// mapRegion makes a region within the user's limits, of the memfd that open returns. It touches no page.
+func (s *session) mapRegion(id uint32, size int, open func() (int, error)) (_ *Region, err error) {
+	if _, err := s.hub.limits.take(s.by.UID, int64(size)); err != nil {
+		return nil, err
+	}
+	r := &Region{of: s, id: id}
+	if r.fd, err = open(); err == nil {
+		if r.memory, err = unix.Mmap(r.fd, 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED); err != nil {
+			err = errors.Join(err, unix.Close(r.fd))
+		}
+	}
+	if err != nil {
+		s.hub.limits.give(s.user, int64(size))
+		return nil, err
+	}
+	r.users.Store(1)
+	r.InPlace.Bytes = r.memory
+	return r, nil
+}
+
+// sealedMemory returns a new memfd whose size nobody can change.
+func sealedMemory(name string, size int) (fd int, err error) {
 	if fd, err = unix.MemfdCreate(name, unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING); err != nil {
-		return nil, -1, err
+		return -1, err
 	}
 	if err = unix.Ftruncate(fd, int64(size)); err == nil {
 		_, err = unix.FcntlInt(uintptr(fd), unix.F_ADD_SEALS, unix.F_SEAL_SHRINK|unix.F_SEAL_GROW|unix.F_SEAL_SEAL)
 	}
-	if err == nil {
-		memory, err = unix.Mmap(fd, 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
-	}
 	if err != nil {
-		return nil, -1, errors.Join(err, unix.Close(fd))
+		return -1, errors.Join(err, unix.Close(fd))
 	}
-	return memory, fd, nil
+	return fd, nil
 }
 
 // release drops a reference. The last release also discards the pages, unless keep is set. Pages that the mount
@@ -70,5 +79,6 @@ func (r *Region) release() {
 		_ = unix.Madvise(r.memory, unix.MADV_REMOVE) // no seal forbids it
 	}
 	_ = unix.Munmap(r.memory) // it fails for bad arguments only
+	_ = unix.Close(r.fd)
 	r.of.hub.limits.give(r.of.user, int64(len(r.memory)))
 }

@@ -10,6 +10,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -25,7 +26,8 @@ type session struct {
 	user   *user
 	token  ring.Token
 	end    context.CancelFunc
-	queues map[uint32]*queue // only run uses it
+	queues map[uint32]*queue // only run changes it, while it is busy
+	busy   atomic.Int32      // orders and tasks under way; it stays above 0 while the session ends
 
 	mu      sync.RWMutex // lock order: after Bindings.mu
 	last    uint32       // the last id given to a ring, region or file; ids are never reused
@@ -36,11 +38,15 @@ type session struct {
 // run answers orders until the program closes the socket or ctx ends. Then it ends the session's requests, and frees
 // its memory.
 func (s *session) run(outer context.Context) {
+	defer s.hub.remove(s)
 	ctx, end := context.WithCancel(outer)
 	s.end = end
 	context.AfterFunc(ctx, func() { _ = s.conn.SetDeadline(time.Unix(1, 0)) })
-	for err := s.answer(0, nil); err == nil; {
-		err = s.obey(ctx)
+	for _, q := range s.queues { // those of a predecessor
+		q.start(ctx)
+	}
+	for awaitOrder(s.conn); s.hub.beginWork(ctx, &s.busy) && s.obey(ctx) == nil; awaitOrder(s.conn) {
+		s.busy.Add(-1)
 	}
 	end()
 	for _, q := range s.queues {
@@ -87,34 +93,39 @@ func (s *session) answer(id uint32, refusal error, fds ...int) error {
 	if len(fds) > 0 {
 		rights = unix.UnixRights(fds...)
 	}
-	_, _, err := s.conn.WriteMsgUnix(ring.Bytes(&a), rights, nil)
-	return err
+	raw, err := s.conn.SyscallConn()
+	if err != nil {
+		return err
+	}
+	// A program that lets its answers pile up loses its session. A wait for it could hold up a handover for ever.
+	closed := raw.Control(func(fd uintptr) {
+		err = unix.Sendmsg(int(fd), ring.Bytes(&a), rights, nil, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
+	})
+	return errors.Join(closed, err)
 }
 
 func (s *session) newRegion(size uint64) error {
 	if size == 0 || size > math.MaxInt64 || size%uint64(unix.Getpagesize()) != 0 {
 		return s.answer(0, unix.EINVAL)
 	}
-	r, fd, err := s.share("rfs-region", int(size))
+	r, err := s.share("rfs-region", int(size))
 	if err != nil {
 		return s.answer(0, err)
 	}
-	defer unix.Close(fd)
 	s.mu.Lock()
 	s.regions[r.id] = r
 	s.mu.Unlock()
-	return s.answer(r.id, nil, fd)
+	return s.answer(r.id, nil, r.fd)
 }
 
 func (s *session) newRing(ctx context.Context, entries uint64) error {
 	if bits.OnesCount64(entries) != 1 || entries > ring.MaxEntries {
 		return s.answer(0, unix.EINVAL)
 	}
-	r, fd, err := s.share("rfs-ring", ring.Size(int(entries)))
+	r, err := s.share("rfs-ring", ring.Size(int(entries)))
 	if err != nil {
 		return s.answer(0, err)
 	}
-	defer unix.Close(fd)
 	bell, err := unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
 	if err != nil {
 		r.release()
@@ -123,7 +134,7 @@ func (s *session) newRing(ctx context.Context, entries uint64) error {
 	q := newQueue(s, r, int(entries), bell)
 	s.queues[r.id] = q
 	defer q.start(ctx) // after the answer, because a queue that stops closes the eventfd
-	return s.answer(r.id, nil, fd, bell)
+	return s.answer(r.id, nil, r.fd, bell)
 }
 
 func (s *session) free(id uint32) error {

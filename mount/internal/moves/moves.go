@@ -12,6 +12,7 @@ import (
 
 	"rfs"
 	"rfs/internal/base/parallel"
+	"rfs/internal/handover"
 )
 
 const (
@@ -98,4 +99,30 @@ func (t *Table) lock(thread uint32) *move {
 	m := found.(*move)
 	m.mu.Lock()
 	return m
+}
+
+// Export describes the moves for a successor of the mount.
+func (t *Table) Export() (all []handover.Move) {
+	for key := range t.threads.Range {
+		thread := key.(uint32)
+		if m := t.lock(thread); m != nil {
+			all = append(all, handover.Move{Thread: thread, Copies: m.copies, Failed: handover.Text(m.failed)})
+			m.mu.Unlock()
+		}
+	}
+	return all
+}
+
+// Import is the inverse of Export. The moves' times begin anew.
+func (t *Table) Import(all []handover.Move) {
+	for _, x := range all {
+		t.Begin(x.Thread)
+		for _, file := range x.Copies {
+			t.Made(x.Thread, file)
+		}
+		if m := t.lock(x.Thread); m != nil {
+			m.failed = handover.Error(x.Failed)
+			m.mu.Unlock()
+		}
+	}
 }

@@ -55,7 +55,9 @@ type run struct {
 	left     [mounts]time.Time // when the turn passed from each mount to another, or to a gateway
 	watchdog *time.Timer       // kills the mounts if a step does not end
 	stuck    atomic.Bool
-	grouped  bool // the script has made borders
+	grouped  bool  // the script has made borders
+	upgrades bool  // see Site.Upgrades
+	refused  error // of the upgrades
 
 	transport http.Transport         // to the gateways
 	meant     map[string]string      // the bytes that each ETag stood for
@@ -83,6 +85,7 @@ func (s *Site) Run(script Script) (Mechanisms, error) {
 	}
 	r := &run{site: s, name: fmt.Sprint("run", s.serial), ids: ids(s.serial * 10000), programs: map[programKey]*program{}, used: Mechanisms{}, kept: map[int]tree{}, mounts: map[int]*mount{},
 		meant: map[string]string{}, put: map[twinVersion]string{}, keys: map[bool]*credentials.Credentials{}}
+	r.upgrades = s.Upgrades && !slices.Contains([]string{"away", "crash", "power"}, script.Kind)
 	r.watchdog = time.AfterFunc(patience, func() {
 		r.stuck.Store(true)
 		for _, m := range r.allMounts() {
@@ -103,7 +106,7 @@ func (s *Site) Run(script Script) (Mechanisms, error) {
 	if r.end(); r.stuck.Load() {
 		err = differs("stuck", "a call did not end within %v, and the mounts were killed: %v", patience, err)
 	}
-	return r.used, err
+	return r.used, errors.Join(err, r.refused)
 }
 
 func (r *run) end() {
@@ -119,8 +122,7 @@ func (r *run) end() {
 
 func (r *run) unmountAll() {
 	for _, m := range r.allMounts() {
-		m.addCounts(r.used)
-		m.unmount()
+		r.endMount(m)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -134,9 +136,18 @@ func (r *run) unmount(i int) {
 	delete(r.mounts, i)
 	r.mu.Unlock()
 	if m != nil {
-		m.addCounts(r.used)
-		m.unmount()
+		r.endMount(m)
 	}
+}
+
+func (r *run) endMount(m *mount) {
+	if m.endUpgrades != nil {
+		done, err := m.endUpgrades()
+		r.used["upgrades"] += done
+		r.refused = errors.Join(r.refused, err)
+	}
+	m.addCounts(r.used)
+	m.unmount()
 }
 
 func (r *run) allMounts() []*mount {
@@ -164,7 +175,11 @@ func (r *run) start(i int) (*mount, error) {
 	if err != nil {
 		return nil, err
 	}
-	return r.site.mount(options)
+	m, err := r.site.mount(options)
+	if err == nil && r.upgrades {
+		m.endUpgrades = r.site.keepUpgrading(m)
+	}
+	return m, err
 }
 
 // dir returns the run's directory on a mount, or in the snapshot with the given path. It fails if the mount has died,

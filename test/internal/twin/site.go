@@ -34,6 +34,9 @@ const (
 //	DIR/mnt/N    the mounts
 //	DIR/caches   their caches
 type Site struct {
+	// Upgrades has one new process after the other take each mount over, in the scripts in which no mount fails.
+	Upgrades bool
+
 	bin, dir string
 	host     string // a private loopback address, so that other sites cannot take its briefly unused ports
 	daemon   *process
@@ -259,6 +262,8 @@ type mount struct {
 	point    string
 	metrics  string // address of the metrics server
 	endpoint string // address of a gateway, which has no point and no metrics
+
+	endUpgrades func() (done int, err error) // nil if the mount gets none
 }
 
 // mount starts a new mount, and waits until it is serving. Each option in options must be preceded by a comma.

@@ -27,10 +27,15 @@ var (
 	scriptFlag = flag.String("script", "", "run the scripts in the files that match this pattern")
 	binFlag    = flag.String("bin", os.Getenv("RFS_TEST_BIN"), "directory with rfs, rfsd and perhaps rfs-s3 (default: build them with invariants)")
 	sitesFlag  = flag.Int("sites", min(3*runtime.GOMAXPROCS(0), 8), "run so many scripts at once, each on a cluster of its own")
+	renewFlag  = flag.Bool("upgrades", false, "upgrade the mounts in place again and again")
 	shrinkFlag = flag.Duration("shrink", 2*time.Minute, "time for shrinking a script that fails")
 )
 
 func TestMain(m *testing.M) {
+	if len(os.Args) > 3 && os.Args[1] == "relay" {
+		fmt.Fprintln(os.Stderr, "relay:", relay(os.Args[2], os.Args[3:]))
+		os.Exit(1)
+	}
 	Serve()
 	os.Exit(m.Run())
 }
@@ -60,6 +65,9 @@ func TestTwin(t *testing.T) {
 		}
 	}
 	t.Logf("came into play in all runs: %v", all)
+	if *renewFlag && all["upgrades"] == 0 {
+		t.Error("no mount was upgraded")
+	}
 }
 
 func try(t *testing.T, site *Site, script Script) Mechanisms {
@@ -141,6 +149,7 @@ func startSites(t *testing.T, bin string, n int) chan *Site {
 			var site *Site
 			if site, errs[i] = NewSite(bin, mounttest.FastDir()); errs[i] == nil {
 				t.Cleanup(func() { mounttest.Check(t, site.Close()) })
+				site.Upgrades = *renewFlag
 				sites <- site
 			}
 		})

@@ -1,0 +1,153 @@
+package mountd
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"rfs/internal/base/pause"
+	"rfs/internal/base/syscalls"
+	"rfs/internal/handover"
+	"rfs/internal/host"
+)
+
+// Each mount listens for upgrades on the abstract Unix socket @rfs-upgrade-MAJOR:MINOR-RANDOM, which commands find in
+// /proc/net/unix. Another user cannot take that name first. Both ends talk only to their own user, since the mount runs
+// the program that it is given.
+
+const upgradeSockets = "@rfs-upgrade-"
+
+func upgradeSocketsOf(device uint64) string {
+	return fmt.Sprintf("%s%d:%d-", upgradeSockets, unix.Major(device), unix.Minor(device))
+}
+
+// Upgraded is the result for one mount.
+type Upgraded struct {
+	Point string        `json:"point"`
+	From  string        `json:"from"` // the releases
+	To    string        `json:"to"`
+	PID   int           `json:"pid"` // of the process that serves now
+	Pause time.Duration `json:"pause_ns"`
+}
+
+// ShowUpgraded prints a line for each mount.
+func ShowUpgraded(w io.Writer, all []Upgraded) {
+	for _, u := range all {
+		fmt.Fprintf(w, "%s: from %s to %s, process %d; programs waited for %v\n", u.Point, u.From, u.To, u.PID, u.Pause.Round(time.Millisecond))
+	}
+}
+
+// ErrNoUpgrade says that a mount does not listen for upgrades.
+var ErrNoUpgrade = errors.New("no mount of yours there takes an upgrade: run the command as the user who has mounted it, in the same network namespace. " +
+	"A mount of release 0.4 or earlier, of `rfs dev` or of `rfs ondemand` needs an unmount")
+
+// Upgrade has a program take over the mount on dir, or all mounts of this user if dir is empty. It returns those that
+// have passed, also beside an error. If one takes long, it says so on notice.
+func Upgrade(ctx context.Context, dir string, to handover.Upgrade, notice io.Writer) (done []Upgraded, err error) {
+	missing, err := wantedMounts(dir)
+	if err != nil {
+		return nil, err
+	}
+	table, err := os.ReadFile("/proc/net/unix")
+	for _, name := range slices.Compact(slices.Sorted(strings.FieldsSeq(string(table)))) {
+		mount := name[:strings.LastIndexByte(name, '-')+1]
+		if !strings.HasPrefix(name, upgradeSockets) || dir != "" && missing[mount] == "" {
+			continue
+		}
+		a, failed := askToUpgrade(ctx, name, to, notice)
+		if errors.Is(failed, ErrNoUpgrade) {
+			continue
+		}
+		if delete(missing, mount); failed == nil && a.PID != 0 {
+			done = append(done, Upgraded{a.Point, a.Former, a.Version, a.PID, a.Pause})
+		}
+		err = errors.Join(err, failed)
+	}
+	for _, point := range missing {
+		err = errors.Join(err, fmt.Errorf("upgrade %s: %w", point, ErrNoUpgrade))
+	}
+	return done, err
+}
+
+// wantedMounts returns the mount points that must answer, by the start of their sockets' names.
+func wantedMounts(dir string) (map[string]string, error) {
+	if dir != "" {
+		device, err := deviceOf(dir)
+		if err != nil {
+			return nil, fmt.Errorf("upgrade %s: %w", dir, err)
+		}
+		return map[string]string{upgradeSocketsOf(device): dir}, nil
+	}
+	all, err := host.ReadMounts(host.MountTable)
+	points := map[string]string{}
+	for _, m := range slices.Backward(all) {
+		if m.Type == "fuse.rfs" && m.User == strconv.Itoa(os.Geteuid()) {
+			points[upgradeSockets+m.Device+"-"] = m.Point
+		}
+	}
+	return points, err
+}
+
+func askToUpgrade(ctx context.Context, socket string, to handover.Upgrade, notice io.Writer) (a handover.Answer, _ error) {
+	c, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: socket})
+	if err != nil {
+		return a, ErrNoUpgrade
+	}
+	defer c.Close()
+	if !isOwnUser(c) {
+		return a, ErrNoUpgrade
+	}
+	defer time.AfterFunc(5*time.Second, func() {
+		fmt.Fprintln(notice, "rfs: the upgrade waits for the cluster, or for calls under way; Ctrl-C leaves the mount as it is")
+	}).Stop()
+	return handover.Ask(ctx, c, to, nil)
+}
+
+func isOwnUser(c *net.UnixConn) bool {
+	peer, err := syscalls.Peer(c)
+	return err == nil && int(peer.Uid) == os.Geteuid()
+}
+
+// listenForUpgrades sends the connections of the mount's user to a channel, until ctx ends.
+func listenForUpgrades(ctx context.Context, device uint64) (<-chan *net.UnixConn, error) {
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: upgradeSocketsOf(device) + rand.Text()})
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(ctx, func() { _ = l.Close() })
+	commands := make(chan *net.UnixConn)
+	go func() {
+		for ctx.Err() == nil {
+			if c, err := l.AcceptUnix(); err == nil {
+				offer(ctx, c, commands)
+			} else { // the process may be out of descriptors
+				pause.For(ctx, 100*time.Millisecond)
+			}
+		}
+	}()
+	return commands, nil
+}
+
+// offer passes a connection on when the mount has time for it.
+func offer(ctx context.Context, c *net.UnixConn, to chan<- *net.UnixConn) {
+	if isOwnUser(c) {
+		select {
+		case to <- c:
+			return
+		case <-ctx.Done():
+			a := handover.Answer{Error: "another upgrade or an unmount came first: try again"}
+			_ = handover.Send(context.WithoutCancel(ctx), c, a, nil) // the command may be gone
+		}
+	}
+	_ = c.Close()
+}
