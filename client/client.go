@@ -21,6 +21,7 @@ import (
 	"rfs/client/internal/pack"
 	"rfs/client/internal/stripeio"
 	"rfs/client/internal/work"
+	"rfs/internal/base/parallel"
 	"rfs/internal/base/random"
 	"rfs/internal/observe/trace"
 	"rfs/placement"
@@ -212,12 +213,9 @@ func (fs *FS) Close(ctx context.Context) error {
 
 // flushOpen writes the dirty bytes of all open files, and reports their sizes.
 func (fs *FS) flushOpen(ctx context.Context) error {
-	var errs []error
-	for _, ino := range fs.openInodes() {
-		errs = append(errs, ino.flushAll(ctx), ino.attrs.commit(ctx))
-	}
-	fs.targets.PushCommits(ctx)
-	return errors.Join(errs...)
+	const atOnce = 128
+	defer fs.targets.PushCommits(ctx)
+	return parallel.Each(fs.openInodes(), atOnce, func(ino *inode) error { return errors.Join(ino.flushAll(ctx), ino.attrs.commit(ctx)) })
 }
 
 // OnRecall sets the function that is called before another client may change a file that this process caches. The

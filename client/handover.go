@@ -42,3 +42,25 @@ func (fs *FS) FlushAll(ctx context.Context) (lost []rfs.InodeID, err error) {
 // Withdraw says that another client serves the programs of this one from now on. Watches do not hear of its further
 // closes. It is meant for rfs's own mount.
 func (fs *FS) Withdraw() { fs.renewal.passed.Store(true) }
+
+// Stored reports whether the targets have all bytes that this client has written to a file. The file then reaches to end,
+// though the metadata service may not know it. It is meant for rfs's own mount.
+func (fs *FS) Stored(id rfs.InodeID) (end int64, stored bool) {
+	fs.mu.Lock()
+	ino, lost := fs.inodes[id], fs.unsynced[id].lost
+	if fs.mu.Unlock(); ino == nil || lost != nil {
+		return 0, lost == nil
+	}
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	return ino.size.UnreportedEnd(), ino.buffers.Clean() && ino.buffers.Lost.Unsynced == nil && !ino.stripes().Owed.Load()
+}
+
+// NeedsSync reports whether a Sync would make writes of this client durable, or might report a loss. It is meant for rfs's
+// own mount.
+func (f *File) NeedsSync() bool {
+	ino := f.ino
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	return !ino.buffers.Clean() || ino.stripes().IsTouched() || f.seen != ino.buffers.Lost.Count || hasLost(ino.fs.Map().Pool(ino.layout.Pool))
+}

@@ -18,6 +18,7 @@ import (
 	"rfs"
 	"rfs/internal/base/invariants"
 	"rfs/internal/handover"
+	"rfs/mount/internal/journal"
 )
 
 // A device is the kernel's end of a mount, /dev/fuse: the workers read requests from it and write answers to it.
@@ -39,6 +40,8 @@ type device struct {
 	agreed      handover.Device
 	retriever   retriever
 	hold        hold
+	records     *records // nil without a journal, as requests is
+	requests    *journal.Requests
 	workerPool
 	large invariants.Pool // *[largeSize]byte
 }
@@ -130,15 +133,22 @@ func (w *worker) answerInit(mustFit bool) {
 // n == 0 means up to the end, and a negative off drops only the attributes. Other workers must be free to answer the
 // resulting WRITEs.
 func (d *device) invalidate(ino uint64, off, n int64) {
-	var m struct {
-		head fuse.OutHeader
-		body fuse.NotifyInvalInodeOut
-	}
-	const size = unsafe.Sizeof(m)
-	m.head.Length, m.head.Status = uint32(size), -fuse.NOTIFY_INVAL_INODE
-	m.body = fuse.NotifyInvalInodeOut{Ino: ino, Off: off, Length: n}
-	_ = d.notify(unsafe.Slice((*byte)(unsafe.Pointer(&m)), size)) // ENOENT: the kernel has forgotten the inode
+	m := invalidation(ino, off, n)
+	_ = d.notify(m.bytes()) // ENOENT: the kernel has forgotten the inode
 }
+
+type invalInode struct {
+	head fuse.OutHeader
+	body fuse.NotifyInvalInodeOut
+}
+
+func invalidation(ino uint64, off, n int64) (m invalInode) {
+	m.head.Length, m.head.Status = uint32(unsafe.Sizeof(m)), -fuse.NOTIFY_INVAL_INODE
+	m.body = fuse.NotifyInvalInodeOut{Ino: ino, Off: off, Length: n}
+	return m
+}
+
+func (m *invalInode) bytes() []byte { return unsafe.Slice((*byte)(unsafe.Pointer(m)), m.head.Length) }
 
 // dropName makes the kernel forget a name in a directory.
 func (d *device) dropName(dir uint64, name string) {

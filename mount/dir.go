@@ -1,8 +1,6 @@
 package mount
 
 import (
-	"syscall"
-
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"rfs"
@@ -52,8 +50,9 @@ func (fs *fileSystem) list(op string, cancel <-chan struct{}, in *fuse.ReadIn, p
 	c := fs.begin(op, cancel, &in.InHeader)
 	defer c.end()
 	d, ok := fs.dirs.get(in.Fh)
-	if !ok {
-		return c.status(syscall.EBADF)
+	if !ok { // a predecessor has opened it, and its offsets are still valid
+		d = &dir{ino: node(in.NodeId)}
+		fs.dirs.put(in.Fh, d)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

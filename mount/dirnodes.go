@@ -9,6 +9,8 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"rfs"
+	"rfs/internal/handover"
+	"rfs/mount/internal/journal"
 	"rfs/raftmeta/attr"
 )
 
@@ -40,6 +42,7 @@ const inodeBits = 48
 // dirNodes tracks the directories that the kernel knows, except the root.
 type dirNodes struct {
 	doubled atomic.Int64 // number of directories with several node ids
+	journal *journal.Table[handover.Node]
 
 	mu         sync.Mutex
 	of         map[rfs.InodeID]*knownDir // guarded by mu
@@ -61,6 +64,7 @@ type dirNode struct {
 	// told is the time of the last reply that returned this node. left is the time of the last reply that placed it
 	// under a different parent.
 	told, left time.Time
+	record     *handover.Node // in the journal, if there is one
 }
 
 func (d *knownDir) under(parent uint64) int {
@@ -101,7 +105,16 @@ func (ds *dirNodes) enter(out *fuse.EntryOut, parent uint64, mayMove bool) (move
 	}
 	n.lookups, n.told = n.lookups+1, time.Now()
 	d.last, out.NodeId = out.Attr, n.id
+	ds.save(d)
 	return moves
+}
+
+// save brings the journal up to date. mu is held.
+func (ds *dirNodes) save(d *knownDir) {
+	for i := range d.nodes {
+		n := &d.nodes[i]
+		n.record = ds.journal.Put(n.record, n.describe())
+	}
 }
 
 // addNode gives a directory a node id that the kernel does not know, and returns its index. mu is held.
@@ -166,6 +179,7 @@ func (ds *dirNodes) arrived(id uint64) {
 	defer ds.mu.Unlock()
 	if n := ds.find(id); n != nil && n.parent != 0 && time.Since(n.left) > retryTime {
 		n.sure = true
+		ds.save(ds.of[node(id)])
 	}
 }
 
@@ -196,6 +210,7 @@ func (ds *dirNodes) renamed(ino rfs.InodeID, from, to uint64) {
 	defer ds.mu.Unlock()
 	if d := ds.of[ino]; d != nil && d.under(from) >= 0 {
 		d.setParent(d.under(from), to)
+		ds.save(d)
 	}
 }
 
@@ -209,6 +224,7 @@ func (ds *dirNodes) removed(ino rfs.InodeID) {
 			n := &d.nodes[i]
 			n.dead, n.parent, n.sure = true, 0, false
 		}
+		ds.save(d)
 	}
 }
 
@@ -239,7 +255,7 @@ func (ds *dirNodes) lastAttr(id uint64) (a fuse.Attr, ok bool) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
 	if d := ds.of[node(id)]; d != nil {
-		a, ok = d.last, true
+		a, ok = d.last, d.last.Mode != 0 // the journal has no attributes
 		a.Nlink, a.Size = 0, 0
 	}
 	return a, ok
@@ -255,8 +271,10 @@ func (ds *dirNodes) forget(id, lookups uint64) {
 	i := d.index(id)
 	if n := &d.nodes[i]; n.lookups > lookups {
 		n.lookups -= lookups
+		ds.save(d)
 		return
 	}
+	ds.journal.Remove(d.nodes[i].record)
 	switch d.nodes = slices.Delete(d.nodes, i, i+1); len(d.nodes) {
 	case 0:
 		delete(ds.of, node(id))

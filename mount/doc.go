@@ -54,6 +54,8 @@
 //	watchdog.go                      freeing the programs of a mount whose process has died
 //	handover.go takeover.go          passing a running mount to a new process
 //	hold.go tables.go                the requests and the state that pass
+//	holder.go records.go             outliving the process (internal/journal)
+//	revive.go restore.go             its successor
 //
 // The life of a request:
 //

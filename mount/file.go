@@ -105,6 +105,7 @@ func (fs *fileSystem) opened(c *call, f *file, unprivileged bool, flags uint32, 
 	}
 	f.since = c.began
 	out.Fh = fs.files.add(f)
+	fs.records.opened(f, out.Fh, c.unique)
 	if keep {
 		out.OpenFlags |= fuse.FOPEN_KEEP_CACHE
 	}
@@ -400,6 +401,7 @@ func (fs *fileSystem) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Statu
 		late := fs.pins.sync(c, f)
 		// Closing any descriptor of a file releases the process's POSIX locks on it.
 		if o := (lockOwner{node(in.NodeId), in.LockOwner}); fs.locks.end(o) {
+			fs.records.endLocker(o)
 			_ = fs.rings.fence(c)
 			fs.unlock(c, o)
 		}
@@ -434,6 +436,7 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *fuse.ReleaseIn) {
 	if !ok {
 		return
 	}
+	fs.records.released(f.Inode(), in.Fh)
 	if c.uid = f.opener; f.closed != nil {
 		f.closed()
 	}

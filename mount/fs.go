@@ -31,6 +31,7 @@ type fileSystem struct {
 	swarms  *broadcast.Swarms // nil without a cache
 	disk    *diskcache.Store  // may be nil
 	hold    *hold             // the device's
+	records *records          // may be nil
 	granted client.KernelTimes
 	opts    Options
 	log     *slog.Logger
@@ -101,8 +102,10 @@ func newFileSystem(ctx context.Context, cfg Config) *fileSystem {
 	ctx, fs.endCalls = context.WithCancel(fs.base)
 	fs.calls = pause.Widen(ctx)
 	fs.trace.Store(rand.Uint64() &^ 0xffffffff)
-	// Handle numbers also identify lock owners, so they must differ between two mounts of one client.
+	// Handle numbers also identify lock owners, so they must differ between two mounts of one client. They also differ
+	// from those of a predecessor.
 	fs.files.last = rand.Uint64() &^ 0xffffffff
+	fs.dirs.last = fs.files.last
 	return fs
 }
 

@@ -16,12 +16,23 @@ type handles[T any] struct {
 func (h *handles[T]) add(v T) uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.last++
+	h.putLocked(h.last, v)
+	return h.last
+}
+
+// put adds a handle that a predecessor has given its number.
+func (h *handles[T]) put(id uint64, v T) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.putLocked(id, v)
+}
+
+func (h *handles[T]) putLocked(id uint64, v T) {
 	if h.all == nil {
 		h.all = map[uint64]T{}
 	}
-	h.last++
-	h.all[h.last] = v
-	return h.last
+	h.all[id] = v
 }
 
 func (h *handles[T]) get(id uint64) (T, bool) {
@@ -31,11 +42,11 @@ func (h *handles[T]) get(id uint64) (T, bool) {
 	return v, ok
 }
 
-// list returns all handles by their numbers, and the highest number so far.
-func (h *handles[T]) list() (map[uint64]T, uint64) {
+// list returns all handles by their numbers.
+func (h *handles[T]) list() map[uint64]T {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
-	return maps.Clone(h.all), h.last
+	return maps.Clone(h.all)
 }
 
 // find returns any handle that matches.

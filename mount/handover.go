@@ -44,10 +44,10 @@ const (
 	heldPlaces = maxExtraPlaces / 2
 )
 
-var errBusy = errors.New("calls under way do not end: see `rfs status` and `rfs trace`, and try again")
+var errBusy = errors.New("calls under way or the sync take too long: see `rfs status` and `rfs trace`, and try again")
 
-// HandOver passes the mount to the process at the other end of conn, which calls TakeOver. It returns when programs
-// began to wait. The caller then closes Config.FS, and after that conn, upon which the successor serves.
+// HandOver passes the mount to the process at the other end of conn, which calls TakeOver. Programs have waited for as
+// long as the result lies back. The caller then closes Config.FS, and sends an Answer, upon which the successor serves.
 //
 // If it fails, it calls dismiss to end that process and its session, and goes on serving. It is meant for rfs's own
 // command, and only one call may be under way.
@@ -57,12 +57,13 @@ func (s *Server) HandOver(ctx context.Context, conn *net.UnixConn, dismiss func(
 	defer context.AfterFunc(s.fs.calls.Any(), func() { cancel(errors.New("the mount has ended")) })()
 	s.fs.hold.near.Store(true)
 	defer s.fs.hold.near.Store(false)
-	st := &standstill{Server: s}
+	st := &standstill{Server: s, undoVoid: func() {}}
 	if err = st.reach(ctx); err == nil {
 		err = st.pass(ctx, conn)
 	}
 	if err != nil {
 		dismiss()
+		st.undoVoid()
 		st.end()
 		return st.since, err
 	}
@@ -76,16 +77,19 @@ type standstill struct {
 	since time.Time
 	state *handover.State
 	fds   handover.Descriptors
+
+	undoVoid func()
 }
 
 // reach makes attempts until the mount stands still.
 func (st *standstill) reach(ctx context.Context) error {
 	forgotten := time.Now().Add(namesTime)
 	_ = withPatience(ctx, time.Minute, func(ctx context.Context) error { // an attempt fails for the same reason
-		return st.dropPages(ctx, st.fs.openFiles(func(f *file) bool { return f.kept.mayBeDirty() }))
+		return st.fs.dropPages(ctx, st.fs.openFiles(func(f *file) bool { return f.kept.mayBeDirty() }))
 	})
 	pause.For(ctx, time.Until(forgotten))
-	for i := 0; ; i++ {
+	for i, waited := 0, time.Duration(0); ; i++ {
+		st.since = time.Now().Add(-waited)
 		patience := firstPatience << (i / 2)
 		err := st.attempt(ctx, patience)
 		if !errors.Is(err, errBusy) || i == attempts-1 {
@@ -93,13 +97,13 @@ func (st *standstill) reach(ctx context.Context) error {
 		}
 		st.cfg.Log.Info("the handover lets programs go on, and tries again", "err", err)
 		st.end()
+		waited = time.Since(st.since)
 		pause.For(ctx, pause.Jitter(patience))
 	}
 }
 
 func (st *standstill) attempt(ctx context.Context, patience time.Duration) error {
 	fs, h := st.fs, st.fs.hold
-	st.since = time.Now()
 	fs.limited.add(heldPlaces)
 	defer fs.limited.add(-heldPlaces)
 	fs.rings.hub.Hold()
@@ -134,7 +138,7 @@ func (st *standstill) emptyKernel(ctx context.Context, patience time.Duration, f
 		return errBusy
 	}
 	fs.kept.endLeases()
-	if err := withPatience(ctx, patience, func(ctx context.Context) error { return st.dropPages(ctx, files) }); err != nil {
+	if err := withPatience(ctx, patience, func(ctx context.Context) error { return st.fs.dropPages(ctx, files) }); err != nil {
 		return err
 	}
 	fs.hold.raise(rankWriteBack)
@@ -145,13 +149,13 @@ func (st *standstill) emptyKernel(ctx context.Context, patience time.Duration, f
 	return err
 }
 
-func (st *standstill) dropPages(ctx context.Context, files []rfs.InodeID) error {
+func (fs *fileSystem) dropPages(ctx context.Context, files []rfs.InodeID) error {
 	const atOnce = 32
 	return parallel.Each(files, atOnce, func(ino rfs.InodeID) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		return pause.Await(ctx, st.fs.pages.startDropWith(ino, recallLull))
+		return pause.Await(ctx, fs.pages.startDropWith(ino, recallLull))
 	})
 }
 
@@ -171,6 +175,9 @@ func isWriteBack(request []byte) bool { return rankOf(request) == rankWriteBack 
 
 // noteHeld implements hold.onHeld. A direct READ may have pinned mapped pages, which do not age meanwhile.
 func (fs *fileSystem) noteHeld(request []byte) (leave func()) {
+	if !isForget(request) {
+		fs.pins.dev.requests.Keep(request)
+	}
 	if header(request).Opcode != opRead || rankOf(request) != rankCall {
 		return fs.pages.avoidHeld(request)
 	}
@@ -223,9 +230,11 @@ func (st *standstill) pass(ctx context.Context, conn *net.UnixConn) (err error) 
 	case st.fs.c.Session() != st.state.Client.Session || time.Until(st.cfg.FS.Meta().LeaseUntil()) <= 0:
 		return errors.New("the mount has lost contact with the metadata service meanwhile: try again")
 	}
+	st.undoVoid = st.fs.records.void() // the holder must not start a second successor
 	if _, err := handover.Ask(ctx, conn, handover.Requests{All: requests}, nil); err != nil {
 		return err
 	}
+	st.unguard() // from now on, the death of this process must not abort the connection
 	st.fs.c.Withdraw()
 	return nil
 }
@@ -238,8 +247,7 @@ func (st *standstill) end() {
 
 // openFiles returns the inodes for which one of the kernel's handles matches.
 func (fs *fileSystem) openFiles(matches func(*file) bool) (inodes []rfs.InodeID) {
-	all, _ := fs.files.list()
-	for _, f := range all {
+	for _, f := range fs.files.list() {
 		if f.kept != nil && matches(f) {
 			inodes = append(inodes, f.Inode())
 		}

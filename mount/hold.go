@@ -173,7 +173,7 @@ func (d *device) replay(requests [][]byte) {
 		return
 	}
 	for _, r := range requests {
-		if d.hold.begin(r); header(r).Opcode == opForget || header(r).Opcode == opBatchForget {
+		if d.hold.begin(r); isForget(r) {
 			forgets = append(forgets, r)
 		} else {
 			d.workers.Go(func() { d.newWorker().replay(r) })
@@ -182,10 +182,16 @@ func (d *device) replay(requests [][]byte) {
 	d.workers.Go(func() { d.newWorker().replay(forgets...) })
 }
 
+func isForget(request []byte) bool {
+	return header(request).Opcode == opForget || header(request).Opcode == opBatchForget
+}
+
 func (w *worker) replay(requests ...[]byte) {
 	for _, r := range requests {
 		w.in, w.rank = r, rankOf(r)
-		w.answerOrHold()
+		if unique := header(r).Unique; w.answerOrHold() {
+			w.d.requests.Answered(unique)
+		}
 	}
 }
 

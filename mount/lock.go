@@ -218,6 +218,7 @@ func (fs *fileSystem) setLock(op string, cancel <-chan struct{}, in *fuse.LkIn, 
 		if err := fs.locks.add(c, o, f); err != nil { // before the lock is taken: a close may overtake the answer
 			return c.status(err)
 		}
+		fs.records.addLocker(o, in.Fh)
 	}
 	if wait {
 		fs.hold.beginWait(c)

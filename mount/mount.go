@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"time"
@@ -22,6 +23,7 @@ import (
 	"rfs/internal/host"
 	"rfs/internal/observe/metrics"
 	"rfs/mount/internal/controlserver"
+	"rfs/mount/internal/journal"
 )
 
 // Config says what to mount where.
@@ -45,6 +47,9 @@ type Config struct {
 	Network interface {
 		Links() (rdma, tcp int64, whyTCP string)
 	}
+	// Successor, if set, makes the mount outlive this process. Its Args, followed by the mount point, run this very program
+	// with its Env, and lead to Revive. It is meant for rfs's own command.
+	Successor *exec.Cmd
 }
 
 func (cfg Config) withDefaults() Config {
@@ -65,6 +70,7 @@ type Server struct {
 	ended chan struct{}
 
 	number    uint64       // st_dev of the mount
+	unguard   func()       // ends the watchdog and the holder; it may be called again
 	inherited *inheritance // nil unless this process has taken the mount over
 }
 
@@ -89,7 +95,7 @@ func Mount(cfg Config) (*Server, error) {
 		return nil, mountError(cfg.Point, root, err)
 	}
 	s := &Server{cfg: cfg, point: point}
-	err = s.assemble(func(protocol *fuse.ProtocolServer) (*device, error) {
+	err = s.assemble(nil, func(protocol *fuse.ProtocolServer) (*device, error) {
 		return newDevice(fd, protocol, cfg.Root, cfg.Options, cfg.Log)
 	})
 	if err != nil {
@@ -109,8 +115,9 @@ func Mount(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// assemble makes the parts of the mount, and connects them to the device that open returns.
-func (s *Server) assemble(open func(*fuse.ProtocolServer) (*device, error)) (err error) {
+// assemble makes the parts of the mount, and connects them to the device that open returns. j is the journal of a dead
+// process, or nil.
+func (s *Server) assemble(j *journal.Journal, open func(*fuse.ProtocolServer) (*device, error)) (err error) {
 	cfg := s.cfg
 	s.fs, s.ended = newFileSystem(context.Background(), cfg), make(chan struct{})
 	s.fs.slow, s.fs.job = cfg.FS.Trace(), jobOf(cfg.FS.Meta())
@@ -134,7 +141,14 @@ func (s *Server) assemble(open func(*fuse.ProtocolServer) (*device, error)) (err
 	if cfg.Options.NoAtime || cfg.Options.ReadOnly {
 		cfg.FS.KeepAtimes()
 	}
-	cfg.FS.DialAhead()
+	if cfg.FS.DialAhead(); j == nil && cfg.Successor != nil {
+		if j, err = journal.Create(); err != nil {
+			cfg.Log.Warn(noHolder, "err", err)
+		}
+	}
+	if j != nil {
+		s.startRecords(j)
+	}
 	return nil
 }
 
@@ -144,6 +158,7 @@ func (s *Server) start() {
 	go func() {
 		defer close(s.ended)
 		defer metrics.AddSource(s.fs.usage.measure)()
+		defer metrics.AddSource(s.fs.records.measure)()
 		if err := s.dev.serve(s.fs.endCalls); err != nil {
 			s.cfg.Log.Warn("the mount's device could not be closed", "err", err)
 		}
@@ -153,22 +168,12 @@ func (s *Server) start() {
 	if s.cfg.Options.Cache == CacheAuto {
 		go s.fs.dropAtLapse(s.cfg.FS.Meta().LeaseUntil)
 	}
-	if s.inherited == nil {
+	if s.number == 0 {
 		s.tune()
 	}
 	s.fs.limited.open(s.conn, s.cfg.Options.MaxBackground)
-	watchdog <- s.guard()
-}
-
-// guard starts the watchdog, and returns the function that ends it.
-func (s *Server) guard() (stop func()) {
-	stop, err := startWatchdog(s.conn)
-	if err != nil {
-		s.cfg.Log.Warn("the mount has no watchdog, which needs /bin/sh, and fusectl mounted on /sys/fs/fuse/connections: if this process is killed, "+
-			"programs that map files may hang until root runs `umount -f`", "point", s.point, "err", err)
-		return func() {}
-	}
-	return stop
+	s.unguard = s.guard()
+	watchdog <- s.unguard
 }
 
 // recalled is called when another client opens a file that is open here, and one of them writes.
@@ -244,6 +249,7 @@ func (s *Server) Wait() { <-s.ended }
 // logs their names and waits for them. If ctx ends first, Unmount aborts the connection, and their next calls fail
 // with ENOTCONN.
 func (s *Server) Unmount(ctx context.Context) error {
+	s.fs.records.void()
 	if err := s.detach(); err != nil {
 		return err
 	}

@@ -107,6 +107,7 @@ type Options struct {
 	Snapshot  string // name of the snapshot that is mounted
 	AsOf      string // mount the newest snapshot before this time; not parsed yet
 	CPUs      string // the processors on which the program runs, like 0-1:64-65
+	NoRevive  bool   // the mount ends if the program is killed
 	UserNS    bool   // the ids of a user namespace are meant to be those of the cluster
 }
 
@@ -140,6 +141,7 @@ var setters = map[string]func(*Options){
 	"noring":        func(o *Options) { o.NoRing = true },
 	"ring":          func(o *Options) { o.NoRing = false },
 	"detached":      func(o *Options) { o.Detached = true },
+	"norevive":      func(o *Options) { o.NoRevive = true },
 	"userns":        func(o *Options) { o.UserNS = true },
 	"debug":         func(o *Options) { o.Debug = true },
 	"rw":            func(o *Options) { o.ReadOnly = false },

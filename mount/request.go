@@ -35,6 +35,7 @@ type call struct {
 	fs        *fileSystem
 	op        string
 	node      uint64
+	unique    uint64 // the kernel's number of the request
 	pid       uint32
 	uid       uint32
 	job       *job // in whose space the inode lies; nil on the mount of one job
@@ -83,7 +84,7 @@ func (fs *fileSystem) begin(op string, interrupt <-chan struct{}, h *fuse.InHead
 	if interrupt == nil {
 		base = fs.base
 	}
-	c := &call{base: base, fs: fs, op: op, node: h.NodeId, pid: h.Pid, uid: h.Uid, job: fs.spaces.jobOf(node(h.NodeId)), began: time.Now(), work: trace.Work{ID: id}, interrupt: interrupt, retry: fs.retries.pause(h.Pid)}
+	c := &call{base: base, fs: fs, op: op, node: h.NodeId, unique: h.Unique, pid: h.Pid, uid: h.Uid, job: fs.spaces.jobOf(node(h.NodeId)), began: time.Now(), work: trace.Work{ID: id}, interrupt: interrupt, retry: fs.retries.pause(h.Pid)}
 	fs.payDebt(c)
 	return c
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"unsafe"
 
@@ -11,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/mount/internal/journal"
 	"rfs/mount/internal/pinned"
 )
 
@@ -38,6 +40,14 @@ type retriever struct {
 
 // opNotifyReply is the opcode of the kernel's answer in linux/fuse.h.
 const opNotifyReply = 41
+
+// ownRetrievals tells this process's retrievals from the last one of a dead predecessor. It is far above the kernel's
+// numbers of requests.
+var ownRetrievals = rand.Uint64() | 1<<63
+
+func isRetrieved(request []byte) bool {
+	return header(request).Opcode == opNotifyReply && header(request).Unique == ownRetrievals
+}
 
 func header(request []byte) *fuse.InHeader {
 	return (*fuse.InHeader)(unsafe.Pointer(unsafe.SliceData(request)))
@@ -93,7 +103,7 @@ func (d *device) request(ino rfs.InodeID, off int64, n int, want *retrieval) (in
 	}
 	const size = unsafe.Sizeof(m)
 	m.head.Length, m.head.Status = uint32(size), -fuse.NOTIFY_RETRIEVE_CACHE
-	m.body = fuse.NotifyRetrieveOut{Nodeid: uint64(ino), Offset: uint64(off), Size: uint32(min(n, d.maxRetrieve))}
+	m.body = fuse.NotifyRetrieveOut{NotifyUnique: ownRetrievals, Nodeid: uint64(ino), Offset: uint64(off), Size: uint32(min(n, d.maxRetrieve))}
 	if err := d.notify(unsafe.Slice((*byte)(unsafe.Pointer(&m)), size)); err != nil {
 		return 0, fmt.Errorf("retrieve pages of %v: %w", ino, err)
 	}
@@ -114,14 +124,14 @@ func (r *retriever) await(want *retrieval) {
 
 // read reads the next request, other than the answer to a retrieval, and returns its length and its rank. It does not
 // wait.
-func (d *device) read(b []byte) (n int, rank int32, err error) {
+func (d *device) read(b []byte, record *journal.Request) (n int, rank int32, err error) {
 	r := &d.retriever
 	r.gate.RLock()
 	defer r.gate.RUnlock()
 	if r.passed {
 		return 0, 0, errPassed
 	}
-	if n, err = r.next(d.fd, b); err != nil {
+	if n, err = r.next(d.fd, b, record); err != nil {
 		return 0, 0, err
 	}
 	if r.copies != nil {
@@ -130,37 +140,38 @@ func (d *device) read(b []byte) (n int, rank int32, err error) {
 	return n, d.hold.begin(b[:n]), nil
 }
 
-func (r *retriever) next(device int, b []byte) (int, error) {
+func (r *retriever) next(device int, b []byte, record *journal.Request) (int, error) {
 	if r.wanted == nil {
-		return unix.Read(device, b)
+		return record.Read(device, b, 0)
 	}
 	if r.wanted.to == nil {
-		n, err := unix.Read(device, b)
-		if err != nil || header(b).Opcode != opNotifyReply {
+		n, err := record.Read(device, b, 0)
+		if err != nil || !isRetrieved(b) {
 			return n, err
 		}
 		got := b[unsafe.Sizeof(fuse.NotifyRetrieveIn{}):n]
 		r.wanted.n, r.wanted.differs = len(got), !bytes.HasPrefix(r.wanted.expected, got)
 		close(r.wanted.done)
-		return unix.Read(device, b)
+		return record.Read(device, b, 0)
 	}
 	r.piping.Lock()
 	defer r.piping.Unlock()
+	record.SetPiped(true)
+	defer record.SetPiped(false)
 	size := min(len(b), (r.maxPages+1)*unix.Getpagesize()) // a BATCH_FORGET fills all of it
 	n, err := unix.Splice(device, nil, r.pipe.In, nil, size, unix.SPLICE_F_NONBLOCK)
 	if err != nil {
 		return 0, err
 	}
-	head, err := unix.Read(r.pipe.Out, b[:unsafe.Sizeof(fuse.NotifyRetrieveIn{})])
+	head, err := record.Read(r.pipe.Out, b[:journal.PipedFirst], 0)
 	if err != nil {
 		return 0, err
 	}
-	rest := b[head:n]
-	if header(b).Opcode == opNotifyReply {
-		r.deliver(rest)
-		return unix.Read(device, b)
+	if isRetrieved(b) {
+		r.deliver(b[head:n])
+		return record.Read(device, b, 0)
 	}
-	_, err = unix.Read(r.pipe.Out, rest)
+	_, err = record.Read(r.pipe.Out, b[:n], head)
 	return int(n), err
 }
 

@@ -143,6 +143,7 @@ func (rs *rings) write(c *call, f *file, p []byte, off int64) int64 {
 	} else if err != nil {
 		return -int64(c.status(err))
 	}
+	defer rs.fs.records.beginRingWrite(c).End()
 	last := rs.fs.pages.tails.begin(f, off+int64(len(p)))
 	defer rs.fs.pages.tails.end(last)
 	n, err := f.WriteAt(c, p, off)

@@ -2,7 +2,9 @@ package mount
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -38,26 +40,26 @@ func (st *standstill) export(ctx context.Context, dropped []rfs.InodeID) (err er
 		}
 	}
 	x.Moves, x.Wishes, x.Rings = fs.moves.Export(), fs.control.Export(), fs.rings.hub.Export(&st.fds, numbers)
+	x.Losses = fs.records.exportLosses()
 	x.Client, err = fs.c.Export(ctx, opens)
 	return err
 }
 
 // importTables is the inverse of export.
 func (fs *fileSystem) importTables(ctx context.Context, x *handover.State, fds handover.Descriptors) error {
-	if err := fs.importFiles(ctx, x); err != nil {
-		return err
-	}
 	fs.importDirs(x)
 	fs.sizes.restore(x)
-	fs.spaces.restore(x)
+	fs.spaces.restore(x, fs.nodes.of)
+	if err := cmp.Or(fs.records.importLosses(x.Losses), fs.importFiles(ctx, x)); err != nil {
+		return err
+	}
 	for _, hash := range x.Writers {
 		fs.writers.pairs[hash>>(64-writerBits)].Store(hash)
 	}
 	fs.moves.Import(x.Moves)
 	fs.control.Import(x.Wishes)
-	files, _ := fs.files.list()
 	bound, mappable := map[uint64]hub.File{}, map[rfs.InodeID]pinned.Handle{}
-	for id, f := range files {
+	for id, f := range fs.files.list() {
 		if bound[id] = f; f.access == unix.O_RDWR {
 			mappable[f.Inode()] = f
 		}
@@ -74,10 +76,9 @@ func (fs *fileSystem) importTables(ctx context.Context, x *handover.State, fds h
 }
 
 func (fs *fileSystem) exportFiles(x *handover.State, dropped []rfs.InodeID) (opens []*resume.File, numbers map[hub.File]uint64) {
-	all, last := fs.files.list()
-	x.LastFile, numbers = last, map[hub.File]uint64{}
+	numbers = map[hub.File]uint64{}
 	kept := map[rfs.InodeID]*keptFile{}
-	for id, f := range all {
+	for id, f := range fs.files.list() {
 		if f.kept == nil { // from keepOpen
 			x.Found = append(x.Found, handover.Found{Inode: f.Inode()})
 			continue
@@ -103,10 +104,13 @@ func (fs *fileSystem) exportFiles(x *handover.State, dropped []rfs.InodeID) (ope
 
 func (fs *fileSystem) importFiles(ctx context.Context, x *handover.State) error {
 	opens, err := fs.c.Import(ctx, &x.Client)
-	fs.files.all, fs.files.last = map[uint64]*file{}, x.LastFile
 	for i, open := range opens {
-		if open != nil {
-			fs.files.all[x.Files[i].Handle] = fs.importFile(open, &x.Files[i])
+		was := &x.Files[i]
+		f := fs.importFile(open, was)
+		fs.files.put(was.Handle, f)
+		fs.records.opened(f, was.Handle, 0)
+		for _, owner := range was.Lockers {
+			fs.records.addLocker(lockOwner{f.Inode(), owner}, was.Handle)
 		}
 	}
 	if err != nil {
@@ -145,11 +149,7 @@ func (fs *fileSystem) importFile(open *resume.File, x *handover.File) *file {
 }
 
 func (fs *fileSystem) exportDirs(x *handover.State) {
-	open, last := fs.dirs.list()
-	x.Dirs, x.LastDir, x.Removed = map[uint64]rfs.InodeID{}, last, map[uint64]handover.Attr{}
-	for id, d := range open {
-		x.Dirs[id] = d.ino
-	}
+	x.Removed = map[uint64]handover.Attr{}
 	for id, a := range fs.removed.Range {
 		x.Removed[id.(uint64)] = bytesOf(a.(*fuse.Attr))
 	}
@@ -159,30 +159,38 @@ func (fs *fileSystem) exportDirs(x *handover.State) {
 	for d := range maps.Values(fs.nodes.of) {
 		known := handover.KnownDir{Listed: d.listed, Last: bytes.Clone(bytesOf(&d.last))}
 		for _, n := range d.nodes {
-			known.Nodes = append(known.Nodes, handover.Node{ID: n.id, Lookups: n.lookups, Parent: n.parent, Sure: n.sure, Dead: n.dead})
+			known.Nodes = append(known.Nodes, n.describe())
 		}
 		x.KnownDirs = append(x.KnownDirs, known)
 	}
 }
 
 func (fs *fileSystem) importDirs(x *handover.State) {
-	fs.dirs.all, fs.dirs.last, fs.nodes.rootListed = map[uint64]*dir{}, x.LastDir, x.RootListed
-	for id, ino := range x.Dirs {
-		fs.dirs.all[id] = &dir{ino: ino}
-	}
+	fs.nodes.rootListed = x.RootListed
 	for id, a := range x.Removed {
 		fs.removed.Store(id, new(attrOf(a)))
 	}
-	now := time.Now()
 	for _, known := range x.KnownDirs {
-		d := &knownDir{listed: known.Listed, last: attrOf(known.Last)}
-		for _, n := range known.Nodes {
-			d.nodes = append(d.nodes, dirNode{id: n.ID, lookups: n.Lookups, parent: n.Parent, sure: n.Sure, dead: n.Dead, told: now, left: now})
-		}
-		if fs.nodes.of[node(d.nodes[0].id)] = d; len(d.nodes) > 1 {
-			fs.nodes.doubled.Add(1)
+		for i := range known.Nodes {
+			d := fs.nodes.put(&known.Nodes[i])
+			d.listed, d.last = known.Listed, attrOf(known.Last)
+			fs.nodes.save(d)
 		}
 	}
+}
+
+func (n *dirNode) describe() handover.Node {
+	return handover.Node{ID: n.id, Lookups: n.lookups, Parent: n.parent, Sure: n.sure, Dead: n.dead}
+}
+
+// put adds a node of a predecessor, as the last one of the directory that it returns.
+func (ds *dirNodes) put(x *handover.Node) *knownDir {
+	d, now := cmp.Or(ds.of[node(x.ID)], new(knownDir)), time.Now()
+	d.nodes = append(d.nodes, dirNode{id: x.ID, lookups: x.Lookups, parent: x.Parent, sure: x.Sure, dead: x.Dead, told: now, left: now})
+	if ds.of[node(x.ID)] = d; len(d.nodes) == 2 {
+		ds.doubled.Add(1)
+	}
+	return d
 }
 
 func bytesOf(a *fuse.Attr) handover.Attr {
@@ -257,15 +265,36 @@ func (ss *spaces) export(x *handover.State) {
 	}
 }
 
-func (ss *spaces) restore(x *handover.State) {
-	ss.dir.Store(uint64(x.JobsDir))
+func (ss *spaces) restore(x *handover.State, dirs map[rfs.InodeID]*knownDir) {
+	ss.setDir(x.JobsDir)
 	for name, inodes := range x.Spaces {
 		var j *job
 		if name != "" {
-			j = &job{name, fair.Job(name)}
+			j = newJob(name)
 		}
 		for _, in := range inodes {
-			ss.add(in.Inode, j, in.Lookups)
+			if ss.add(in.Inode, j, in.Lookups); dirs[in.Inode] != nil {
+				ss.journal.note(in.Inode, j)
+			}
 		}
 	}
+}
+
+func (r *records) exportLosses() (all []handover.Loss) {
+	if r != nil {
+		for _, c := range r.Changes.Owed() {
+			all = append(all, handover.Loss{Inode: c.Inode, User: c.By.User, Job: c.By.Job})
+		}
+	}
+	return all
+}
+
+func (r *records) importLosses(all []handover.Loss) error {
+	for _, x := range all {
+		if r == nil {
+			return errors.New("a job has yet to hear of lost changes, and the new process has no journal: see its log")
+		}
+		r.Changes.Owe(x.Inode, fair.Key{User: x.User, Job: x.Job})
+	}
+	return nil
 }

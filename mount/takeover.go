@@ -3,7 +3,6 @@ package mount
 import (
 	"cmp"
 	"context"
-	"io"
 	"net"
 	"time"
 
@@ -11,6 +10,7 @@ import (
 
 	"rfs"
 	"rfs/internal/handover"
+	"rfs/mount/internal/journal"
 )
 
 // An inheritance is what a successor needs until it serves.
@@ -40,14 +40,9 @@ func TakeOver(ctx context.Context, cfg Config, conn *net.UnixConn) (*Server, err
 		in.dropped[p.Inode] = p.Dropped
 	}
 	s := &Server{cfg: cfg.withDefaults(), point: cfg.Point, inherited: in}
-	err = s.assemble(func(protocol *fuse.ProtocolServer) (*device, error) {
-		return inheritDevice(fds.Get(state.Device.FD), &state.Device, protocol, &s.cfg)
-	})
-	if err != nil {
+	if err := s.inherit(fds.Get(state.Device.FD), &state.Device, nil); err != nil {
 		return nil, err
 	}
-	s.fs.pins.own.dir = state.Device.OwnDir
-	s.setDevice(state.Device.Number)
 	requests, err := s.accept(ctx, conn, &state, fds)
 	if err != nil {
 		s.fs.c.Withdraw()
@@ -55,7 +50,10 @@ func TakeOver(ctx context.Context, cfg Config, conn *net.UnixConn) (*Server, err
 		return nil, err
 	}
 	_ = conn.SetDeadline(time.Time{}) // nothing but the predecessor ends this wait
-	_, _ = io.Copy(io.Discard, conn)
+	var left handover.Answer
+	if _, err := handover.Receive(context.WithoutCancel(ctx), conn, &left); err != nil || left.Error != "" {
+		s.cfg.Log.Warn("the old process has left its session to this one", "err", s.fs.c.EndExporter(ctx, &state.Client))
+	}
 	close(in.serves)
 	s.fs.importRetries(&state)
 	s.fs.pins.Resume()
@@ -63,10 +61,23 @@ func TakeOver(ctx context.Context, cfg Config, conn *net.UnixConn) (*Server, err
 	for _, ino := range s.fs.openFiles(func(f *file) bool { return f.Shared() && !in.dropped[f.Inode()] }) {
 		s.fs.pages.startDrop(ino)
 	}
+	for _, r := range requests {
+		s.dev.requests.Keep(r)
+	}
 	s.dev.replay(requests)
 	s.start()
 	s.fs.rings.hub.Resume()
 	return s, nil
+}
+
+// inherit is assemble for the device of another process.
+func (s *Server) inherit(fd int, x *handover.Device, j *journal.Journal) error {
+	err := s.assemble(j, func(protocol *fuse.ProtocolServer) (*device, error) { return inheritDevice(fd, x, protocol, &s.cfg) })
+	if err == nil {
+		s.fs.pins.own.dir = x.OwnDir
+		s.setDevice(x.Number)
+	}
+	return err
 }
 
 // accept takes the state and the held requests, and confirms each.

@@ -15,7 +15,7 @@ import (
 // The kernel frees the programs of a dead mount when the last thread of the mount's process has ended, which closes
 // the device. But a thread in device.invalidate may wait for a page that only this process could finish, and no signal
 // ends that wait. Then process and programs would stay in state D for good. So another process, the watchdog, aborts
-// the connection when this one dies.
+// the connection when this one dies without a successor.
 //
 // The stuck thread keeps pipes and pidfds from reporting the death. The parent-death signal still works, because it
 // depends only on the thread that started the watchdog. The watchdog is a shell, which is small and is not hit by
@@ -28,18 +28,35 @@ import (
 // deathSignal is a real-time signal, which no batch system sends to the processes of a job.
 const deathSignal = syscall.Signal(50)
 
-// watchdogScript expects the connection's abort file on descriptor 3, and prints a line when it is ready.
-const watchdogScript = `trap '' HUP INT QUIT TERM USR1 USR2 ALRM TSTP; trap 'echo 1 >&3; exit' %d; echo; read -r line; echo 1 >&3`
+// awaitDeath ends a script that has the function died. It prints a line when it is ready.
+var awaitDeath = fmt.Sprintf(`trap '' HUP INT QUIT TERM USR1 USR2 ALRM TSTP; trap died %d; echo; read -r line; died`, int(deathSignal))
+
+// watchdogScript expects the connection's abort file on descriptor 3. A line on descriptor 4 says that a successor goes
+// on (holder.go).
+const watchdogScript = `died() { trap '' %d; read -r line <&4 || echo 1 >&3; exit; }; `
 
 // startWatchdog starts the watchdog of a connection. It returns the function that ends it.
-func startWatchdog(conn string) (stop func(), err error) {
+func startWatchdog(conn string, fromHolder *os.File) (stop func(), err error) {
 	abort, err := openControl(conn, "abort")
 	if err != nil {
 		return nil, err
 	}
 	defer abort.Close()
-	cmd := exec.Command("/bin/sh", "-c", fmt.Sprintf(watchdogScript, int(deathSignal)), "fuse-watchdog")
-	cmd.Dir, cmd.Env, cmd.ExtraFiles = "/", []string{}, []*os.File{abort}
+	cmd := exec.Command("/bin/sh", "-c", fmt.Sprintf(watchdogScript, int(deathSignal))+awaitDeath, "fuse-watchdog")
+	cmd.Dir, cmd.Env, cmd.ExtraFiles = "/", []string{}, []*os.File{abort, fromHolder}
+	if stop, err = startGuard(cmd); err != nil {
+		return nil, err
+	}
+	// The watchdog must survive the OOM killer, and a kill of this process's cgroup. Only root can arrange that.
+	leaveCgroups(cmd.Process.Pid)
+	if host.OwnProc() {
+		_ = os.WriteFile("/proc/"+strconv.Itoa(cmd.Process.Pid)+"/oom_score_adj", []byte("-1000"), 0)
+	}
+	return stop, nil
+}
+
+// startGuard starts a shell whose script ends in awaitDeath. It returns the function that ends it.
+func startGuard(cmd *exec.Cmd) (stop func(), err error) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: deathSignal}
 	started, stopped := make(chan error), make(chan struct{})
 	go func() {
@@ -53,11 +70,6 @@ func startWatchdog(conn string) (stop func(), err error) {
 	}()
 	if err := <-started; err != nil {
 		return nil, err
-	}
-	// The watchdog must survive the OOM killer, and a kill of this process's cgroup. Only root can arrange that.
-	leaveCgroups(cmd.Process.Pid)
-	if host.OwnProc() {
-		_ = os.WriteFile("/proc/"+strconv.Itoa(cmd.Process.Pid)+"/oom_score_adj", []byte("-1000"), 0)
 	}
 	return func() {
 		_ = cmd.Process.Kill()

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs/internal/base/invariants"
+	"rfs/mount/internal/journal"
 )
 
 // A workerPool holds the workers of a device. The client answers most requests from memory, in less time than it takes
@@ -75,6 +76,8 @@ func (d *device) relieve() {
 // work is a worker's main loop. A new worker starts as the listener. The listener also detects the end of the mount.
 func (d *device) work() {
 	w := d.newWorker()
+	w.record = d.requests.Take()
+	defer d.requests.Return(w.record)
 	for w.await() == nil {
 		d.listens.Store(false)
 		d.watch()
@@ -154,6 +157,8 @@ type worker struct {
 	rank  int32            // of that request, for the hold
 	large *[largeSize]byte // the pooled buffer that backs w.in, or nil
 
+	record *journal.Request // into which the kernel writes the start of each request; may be nil
+
 	ready func(fd uintptr) bool // w.poll, bound once to avoid allocations
 	err   error                 // result of the last read
 	found int                   // requests read in a row without waiting
@@ -190,7 +195,7 @@ func (w *worker) read() {
 	w.large = w.d.large.Get().(*[largeSize]byte)
 	b := w.large[pageSize-writeIn:] // a WRITE's payload begins on a page
 	var n int
-	if n, w.rank, w.err = w.d.read(b); w.err != nil {
+	if n, w.rank, w.err = w.d.read(b, w.record); w.err != nil {
 		w.found = 0
 	}
 	w.in = b[:n]
@@ -217,12 +222,14 @@ type middleAnswer [pageSize + smallFile + pageSize]byte
 
 var middleAnswers = invariants.Pool{New: func() any { return new(middleAnswer) }}
 
-// answerOrHold ends the worker's request.
-func (w *worker) answerOrHold() {
-	for !w.d.hold.takes(w.in, w.rank) && !w.answer() {
+// answerOrHold ends the worker's request, and reports whether it has answered it.
+func (w *worker) answerOrHold() (done bool) {
+	for !done && !w.d.hold.takes(w.in, w.rank) {
+		done = w.answer()
 	}
 	w.release()
 	w.d.hold.end(w.rank)
+	return done
 }
 
 // answer carries out the request, and returns false if it was postponed. The next request reuses the buffers, so a
@@ -246,8 +253,7 @@ func (w *worker) answer() bool {
 	if w.d.root != fuse.FUSE_ROOT_ID {
 		enterRoot(w.in, w.d.root)
 	}
-	w.ins[0], w.outs[0] = w.in, out
-	n, _ := w.d.fs.HandleRequest(w.ins[:], w.outs[:])
+	n := w.carryOut(out)
 	status := fuse.Status(-(*fuse.OutHeader)(unsafe.Pointer(&out[0])).Status)
 	if n > 0 && status == postponed {
 		return false
@@ -265,6 +271,18 @@ func (w *worker) answer() bool {
 	return true
 }
 
+// carryOut writes the answer to out, and returns its length.
+func (w *worker) carryOut(out []byte) int {
+	mark, ok := w.d.records.begin(w.in)
+	if !ok {
+		return w.d.records.refuse(w.in, out)
+	}
+	w.ins[0], w.outs[0] = w.in, out
+	n, _ := w.d.fs.HandleRequest(w.ins[:], w.outs[:])
+	w.d.records.end(w.in, mark)
+	return n
+}
+
 func (d *device) send(answer []byte) {
 	_, err := unix.Write(d.fd, answer)
 	d.checkAnswer(err)
@@ -279,7 +297,7 @@ func (d *device) checkAnswer(err error) {
 // maxReplyPayload returns the largest payload that the kernel accepts in the reply to a request.
 func maxReplyPayload(in []byte) uint32 {
 	// The opcodes are those of linux/fuse.h; go-fuse does not export them.
-	const opGetxattr, opListxattr, opReaddir, opIoctl, opReaddirplus = 22, 23, 28, 39, 44
+	const opGetxattr, opListxattr, opReaddir, opReaddirplus = 22, 23, 28, 44
 	p := unsafe.Pointer(unsafe.SliceData(in))
 	switch header(in).Opcode {
 	case opRead, opReaddir, opReaddirplus:

@@ -18,7 +18,7 @@ type File struct {
 	fs     *FS
 	of     *openFile
 	flags  client.OpenFlags
-	handle atomic.Pointer[client.File] // the handle from the last session that could open the file
+	handle atomic.Pointer[client.File] // the handle from the last session that could open the file; nil if none could
 	failed atomic.Pointer[error]       // if set, all calls fail with this error
 	owed   atomic.Pointer[error]       // what a sync for a handover has found; closes fail with it until the next sync has
 	owners map[owner]struct{}          // the owners that took locks through this handle; guarded by FS.mu
@@ -67,7 +67,7 @@ func (fs *FS) add(h *client.File, flags client.OpenFlags) *File {
 // Close is client.File.Close. A handle that has failed closes without an error.
 func (f *File) Close(ctx context.Context) error {
 	var flushed error
-	if f.writes() && f.err() == nil {
+	if f.writes() && f.err() == nil && f.handle.Load() != nil {
 		flushed = f.Flush(ctx) // unlike the close, this can be repeated
 	}
 	closed, err := f.close(ctx)
@@ -88,7 +88,8 @@ func (f *File) closeLate() {
 func (f *File) close(ctx context.Context) (closed, err error) {
 	err = f.fs.do(ctx, func(ctx context.Context, _ *client.FS) error {
 		f.fs.remove(f)
-		if err := f.handle.Load().Close(ctx); f.err() == nil && !errors.Is(err, rfs.ErrSessionLost) {
+		err := peek(f, func(h *client.File) error { return h.Close(ctx) })
+		if f.err() == nil && !errors.Is(err, rfs.ErrSessionLost) {
 			closed = err
 		}
 		return nil
@@ -101,6 +102,7 @@ func (f *File) writes() bool { return f.flags&client.OpenWrite != 0 }
 // fail makes all later calls fail.
 func (f *File) fail(err error) {
 	if f.failed.CompareAndSwap(nil, &err) {
+		f.fs.tell(func(o Observer) { o.Failed(f.of.id) })
 		f.fs.log.Error("an open file fails until it is closed", "inode", f.of.id.String(), "err", err)
 	}
 }
@@ -283,29 +285,42 @@ func (f *File) SeekHole(ctx context.Context, off int64) (int64, error) {
 	return use(ctx, f, func(ctx context.Context, h *client.File) (int64, error) { return h.SeekHole(ctx, off) })
 }
 
-func (f *File) Inode() rfs.InodeID { return f.handle.Load().Inode() }
+// peek returns the result of a method of the handle, or the zero value if there is none.
+func peek[T any](f *File, method func(*client.File) T) (v T) {
+	if h := f.handle.Load(); h != nil {
+		v = method(h)
+	}
+	return v
+}
 
-func (f *File) Size() int64 { return f.handle.Load().Size() }
+func (f *File) Inode() rfs.InodeID { return f.of.id }
 
-func (f *File) LastShrink() uint64 { return f.handle.Load().LastShrink() }
+func (f *File) Size() int64 { return peek(f, (*client.File).Size) }
 
-func (f *File) Shared() bool { return f.handle.Load().Shared() }
+func (f *File) LastShrink() uint64 { return peek(f, (*client.File).LastShrink) }
 
-func (f *File) Torn() bool { return f.handle.Load().Torn() }
+func (f *File) Shared() bool { return peek(f, (*client.File).Shared) }
 
-func (f *File) Program() bool { return f.handle.Load().Program() }
+func (f *File) Torn() bool { return peek(f, (*client.File).Torn) }
 
-func (f *File) Awaited() bool { return f.handle.Load().Awaited() }
+func (f *File) Program() bool { return peek(f, (*client.File).Program) }
 
-func (f *File) Versions() (opened, closed uint64) { return f.handle.Load().Versions() }
+func (f *File) Awaited() bool { return peek(f, (*client.File).Awaited) }
 
-func (f *File) Content() uint64 { return f.handle.Load().Content() }
+func (f *File) Versions() (opened, closed uint64) {
+	if h := f.handle.Load(); h != nil {
+		opened, closed = h.Versions()
+	}
+	return opened, closed
+}
 
-func (f *File) ReadUnreported() bool { return f.handle.Load().ReadUnreported() }
+func (f *File) Content() uint64 { return peek(f, (*client.File).Content) }
+
+func (f *File) ReadUnreported() bool { return peek(f, (*client.File).ReadUnreported) }
 
 func (f *File) NoteRead() {
 	t := f.fs.term.Load()
-	if t.enter() {
+	if f.handle.Load() != nil && t.enter() {
 		defer t.leave()
 		f.handle.Load().NoteRead()
 	}

@@ -9,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/client"
+	"rfs/internal/base/fair"
 	"rfs/internal/base/parallel"
 	"rfs/internal/handover"
 	"rfs/raftmeta/attr"
@@ -18,18 +19,24 @@ import (
 // predecessor still holds it. So a removed file stays, no other client gets a lock in between, and the predecessor can
 // go on if the successor fails. The methods in this file are meant for rfs's own mount.
 
-// passing is the part of session.Client that a handover needs.
+// passing is the part of session.Client that a successor needs.
 type passing interface {
 	SettleAll(context.Context) error
 	InheritLock(ctx context.Context, ino rfs.InodeID, spec attr.LockSpec, from rfs.SessionID) error
+	Nonce() uint64
+	Unreported() []rfs.InodeID
+	IsReported(rfs.InodeID) bool
+	Adopt(ctx context.Context, ino rfs.InodeID, held []attr.LockSpec, dead []rfs.SessionID) (locked bool, err error)
+	Disown(rfs.InodeID)
+	EndKilled(ctx context.Context, id rfs.SessionID, nonce uint64) error
 }
 
 // passedAtOnce is how many files are synced or opened concurrently, while all programs of the node wait.
 const passedAtOnce = 128
 
-// pass is do for a step of a handover.
+// pass is do for a step of a handover. No limit of a job delays it, since the whole node waits.
 func (fs *FS) pass(ctx context.Context, step func(context.Context, *client.FS, passing) error) error {
-	return fs.do(ctx, func(ctx context.Context, c *client.FS) error {
+	return fs.do(fair.With(ctx, fair.Key{}.Paid()), func(ctx context.Context, c *client.FS) error {
 		meta, ok := c.Meta().(passing)
 		if !ok {
 			return rfs.ErrUnsupported
@@ -49,9 +56,10 @@ func (fs *FS) Export(ctx context.Context, files []*File) (x handover.Client, err
 		if err := parallel.Each(files, passedAtOnce, func(f *File) error { return f.syncToPass(ctx) }); err != nil {
 			return err
 		}
+		err = meta.SettleAll(ctx)
 		x = fs.describe(files)
-		x.Session, x.Unreported = c.Session(), append(x.Unreported, lost...)
-		return meta.SettleAll(ctx)
+		x.Session, x.Nonce, x.Unreported = c.Session(), meta.Nonce(), slices.Concat(x.Unreported, lost, meta.Unreported())
+		return err
 	})
 	return x, err
 }
@@ -60,7 +68,7 @@ func (fs *FS) Export(ctx context.Context, files []*File) (x handover.Client, err
 // A sync reports a loss only once, so the handle keeps that for its program.
 func (f *File) syncToPass(ctx context.Context) error {
 	h := f.handle.Load()
-	if !h.IsWriter() || f.err() != nil {
+	if f.err() != nil || !h.IsWriter() || !h.NeedsSync() {
 		return nil
 	}
 	err := h.Sync(ctx)
@@ -68,6 +76,7 @@ func (f *File) syncToPass(ctx context.Context) error {
 		return err
 	}
 	f.owed.Store(&err)
+	f.fs.tell(func(o Observer) { o.Failed(f.of.id) })
 	f.fs.mu.Lock()
 	f.fs.unreported[f.of.id] = struct{}{}
 	f.fs.mu.Unlock()
@@ -85,24 +94,35 @@ func (fs *FS) describe(files []*File) handover.Client {
 		}
 		x.Opens = append(x.Opens, o)
 	}
-	for id, of := range fs.files {
-		for i := range of.locks {
-			l := of.locks[i].Spec()
-			who := handover.Owner{Number: l.Owner, Flock: l.Flock}
-			x.Locks = append(x.Locks, handover.Lock{Inode: id, Owner: who, Write: l.Type == attr.WriteLock, Start: l.Start, End: l.End, PID: l.PID})
-		}
+	for _, of := range fs.files {
+		x.Locks = append(x.Locks, of.describeLocks()...)
 	}
 	return x
 }
 
-// Import opens and locks the files of another process's Export, and returns them in the same order. After an error it
-// returns those that it has opened, and nil for the others.
+func (of *openFile) describeLocks() []handover.Lock {
+	all := make([]handover.Lock, len(of.locks))
+	for i := range all {
+		l := of.locks[i].Spec()
+		who := handover.Owner{Number: l.Owner, Flock: l.Flock}
+		all[i] = handover.Lock{Inode: of.id, Owner: who, Write: l.Type == attr.WriteLock, Start: l.Start, End: l.End, PID: l.PID}
+	}
+	return all
+}
+
+func specOf(l handover.Lock) attr.LockSpec {
+	spec := attr.LockSpec{Owner: l.Owner.Number, Flock: l.Owner.Flock, Type: attr.ReadLock, Start: l.Start, End: l.End, PID: l.PID}
+	if l.Write {
+		spec.Type = attr.WriteLock
+	}
+	return spec
+}
+
+// Import opens and locks the files of another process's Export, and returns them in the same order. After an error they
+// can only be closed.
 func (fs *FS) Import(ctx context.Context, x *handover.Client) ([]*File, error) {
-	files := make([]*File, len(x.Opens))
-	err := parallel.For(len(files), passedAtOnce, func(i int) (err error) {
-		files[i], err = fs.importOpen(ctx, &x.Opens[i])
-		return err
-	})
+	files := fs.Restore(x)
+	err := parallel.Each(files, passedAtOnce, func(f *File) error { return fs.pass(ctx, f.openFirst) })
 	if err == nil {
 		err = parallel.Each(x.Locks, passedAtOnce, func(l handover.Lock) error { return fs.importLock(ctx, l, x.Session) })
 	}
@@ -117,39 +137,38 @@ func (fs *FS) Import(ctx context.Context, x *handover.Client) ([]*File, error) {
 	return files, err
 }
 
-func (fs *FS) importOpen(ctx context.Context, o *handover.Open) (*File, error) {
-	f, err := fs.Open(ctx, o.Inode, client.OpenFlags(o.Flags))
-	if errors.Is(err, rfs.ErrStale) || errors.Is(err, rfs.ErrNotFound) {
-		return nil, fmt.Errorf("a program has inode %d open, which no longer exists: end that program (lsof shows it)", uint64(o.Inode))
-	} else if err != nil {
-		return nil, err
+// openFirst opens a restored handle. If the cluster has dropped its file, as with a job's space, only the handle fails.
+func (f *File) openFirst(ctx context.Context, c *client.FS, _ passing) error {
+	if f.handle.Load() != nil { // a renewal has opened it
+		return nil
 	}
-	if o.Failed != "" {
-		f.failed.Store(new(handover.Error(o.Failed)))
+	h, err := c.Open(ctx, f.of.id, f.flags)
+	if f.handle.Store(h); isGone(err) {
+		f.fail(err)
+		return nil
 	}
-	if o.Owed != "" {
-		f.owed.Store(new(handover.Error(o.Owed)))
-	}
-	fs.mu.Lock()
-	defer fs.mu.Unlock()
-	f.owners = map[owner]struct{}{}
-	for _, who := range o.Owners {
-		f.owners[owner{who.Number, who.Flock}] = struct{}{}
-	}
-	return f, nil
+	return err
 }
 
+func isGone(err error) bool { return errors.Is(err, rfs.ErrStale) || errors.Is(err, rfs.ErrNotFound) }
+
 func (fs *FS) importLock(ctx context.Context, l handover.Lock, from rfs.SessionID) error {
-	spec := attr.LockSpec{Owner: l.Owner.Number, Flock: l.Owner.Flock, Type: attr.ReadLock, Start: l.Start, End: l.End, PID: l.PID}
-	if l.Write {
-		spec.Type = attr.WriteLock
-	}
+	spec := specOf(l)
 	return fs.pass(ctx, func(ctx context.Context, _ *client.FS, meta passing) error {
 		err := meta.InheritLock(ctx, l.Inode, spec, from)
 		if err == nil {
 			fs.noteLock(l.Inode, nil, spec)
+		} else if isGone(err) {
+			return nil
 		}
 		return err
+	})
+}
+
+// EndExporter ends the session of the process that has made x, since that could not.
+func (fs *FS) EndExporter(ctx context.Context, x *handover.Client) error {
+	return fs.pass(ctx, func(ctx context.Context, _ *client.FS, meta passing) error {
+		return meta.EndKilled(ctx, x.Session, x.Nonce)
 	})
 }
 

@@ -69,6 +69,7 @@ func (fs *FS) noteLock(id rfs.InodeID, f *File, spec attr.LockSpec) {
 			delete(h.owners, who)
 		}
 	}
+	fs.tellLocks(of)
 	fs.forget(of)
 }
 
@@ -82,4 +83,5 @@ func (fs *FS) loseLocks(of *openFile, who owner) {
 			f.fail(lost("a lock of %v is lost: another client may have held it", of.id))
 		}
 	}
+	fs.tellLocks(of)
 }

@@ -80,14 +80,15 @@ func (fs *FS) collect(old *client.FS) {
 	for _, of := range fs.openFiles() {
 		cl := &claim{session: old.Session(), done: make(chan struct{})}
 		for _, f := range of.handles {
-			left := f.handle.Load().Remains()
+			left := peek(f, (*client.File).Remains)
 			if left.Lost != nil && f.writes() {
 				f.fail(lost("%v", left.Lost))
 			}
 			cl.Unwritten, cl.End = append(cl.Unwritten, left.Unwritten...), max(cl.End, left.End)
 		}
 		for _, f := range of.handles {
-			_ = f.handle.Load().Close(old.Context()) // frees memory; the error only says that the session is lost
+			// This frees memory. The error only says that the session is lost.
+			_ = peek(f, func(h *client.File) error { return h.Close(old.Context()) })
 		}
 		fs.mu.Lock()
 		of.claim = cmp.Or(of.claim, cl)
@@ -193,7 +194,7 @@ func (of *openFile) reopen(ctx context.Context, c *client.FS) error {
 
 // reopenFlags returns the flags with which another session opens the handle's file.
 func (f *File) reopenFlags() client.OpenFlags {
-	if f.handle.Load().IsWriter() { // others must not cache the file before its unwritten bytes and pages are back
+	if peek(f, (*client.File).IsWriter) { // others must not cache the file before its unwritten bytes and pages are back
 		return f.flags &^ client.OpenReadFirst
 	}
 	return f.flags

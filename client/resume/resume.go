@@ -43,6 +43,8 @@ type FS struct {
 	stop   context.CancelFunc
 	work   sync.WaitGroup
 
+	observer atomic.Pointer[Observer]
+
 	losses atomic.Uint64 // number of sessions that lost changes
 	heard  atomic.Uint64 // the value of losses when afterLoss last returned an error
 
@@ -124,6 +126,7 @@ func (t *term) end(err error) {
 
 // run starts a new term whenever the session is lost, until ctx ends or no new session can be had.
 func (fs *FS) run(ctx context.Context, t *term) {
+	defer fs.tell(Observer.Ended)
 	for {
 		_ = pause.Await(ctx, t.ctx.Done())
 		why := context.Cause(t.ctx)
@@ -147,6 +150,7 @@ func (fs *FS) run(ctx context.Context, t *term) {
 			return
 		}
 		next, files := newTerm(c), fs.openFiles()
+		fs.tell(func(o Observer) { o.Began(c.Session()) }) // not before, since a successor trusts its locks
 		fs.term.Store(next)
 		t.end(nil)
 		fs.log.Warn("the client goes on with a new session", "session", c.Session())

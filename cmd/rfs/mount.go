@@ -55,6 +55,8 @@ Options for -o and /etc/fstab:
     ring_poll=TIME             watch a ring that long for its next request, e.g. 50us; it keeps a processor
                                busy (default 0)
     cpus=LIST                  run only on these processors, e.g. 0-1:64-65 (default: those of the command)
+    norevive                   end the mount if its process is killed. By default one in the background goes on
+                               with a new process, and only calls that have lost something fail
     detached                   answer the commands of processes that do not see the mount; for rfs job stage-in
     userns                     mount as the root of a user namespace, and take its ids for those of the cluster
     kernel=VERSION             use only what FUSE offers in this Linux, e.g. 5.14, to try a job as on older nodes
@@ -112,14 +114,16 @@ locks and mappings, and notice only a pause. If the new process fails to take ov
 	_ = c.Flags().MarkHidden("source") // mount.rfs uses it
 	c.Flags().BoolVar(&m.takeOver, mountd.TakeOverFlag, false, "be the successor of the mount that has started this process")
 	_ = c.Flags().MarkHidden(mountd.TakeOverFlag)
+	c.Flags().BoolVar(&m.revive, mountd.ReviveFlag, false, "be the successor of a mount's process that has died")
+	_ = c.Flags().MarkHidden(mountd.ReviveFlag)
 	return c
 }
 
 // mounting has the flags of `rfs mount`.
 type mounting struct {
-	lists                         []string
-	source, job, asOf             string
-	background, upgrade, takeOver bool
+	lists                                 []string
+	source, job, asOf                     string
+	background, upgrade, takeOver, revive bool
 }
 
 func (m *mounting) run(o *options, c *cobra.Command, dir string) error {
@@ -150,6 +154,8 @@ func (m *mounting) run(o *options, c *cobra.Command, dir string) error {
 	r := mountd.Request{Dir: dir, Options: opts, Source: m.source, Job: m.job, Verbose: o.verbose, Flags: flags, Config: o.mountConfig}
 	if m.takeOver {
 		return mountd.TakeOver(c.Context(), r)
+	} else if m.revive {
+		return mountd.Revive(c.Context(), r)
 	}
 	return mountd.Serve(c.Context(), r)
 }

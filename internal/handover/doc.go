@@ -7,7 +7,8 @@
 //	                                <-- Answer ---
 //	stops reading /dev/fuse         -- Requests ->
 //	                                <-- Answer ---     up to here, the predecessor can go on instead
-//	ends its session                -- closes --->     answers these requests, and all later ones
+//	ends its session                -- Answer --->     answers these requests, and all later ones
+//	exits                           <-- Answer ---
 //
 // A message has this form. Numbers are big-endian.
 //

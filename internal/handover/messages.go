@@ -17,7 +17,6 @@ type Upgrade struct {
 type Offer struct {
 	Cluster rfs.UUID
 	Root    rfs.InodeID
-	Source  string
 	Device  uint64 // st_dev of the mount
 	End     FD     // the socket on which `rfs umount` waits
 	StandIn FD     // the socket to the process that was started in the foreground
@@ -47,9 +46,6 @@ type State struct {
 	Device     Device
 	Client     Client
 	Files      []File // in the order of Client.Opens
-	LastFile   uint64 // the highest number of a handle so far
-	Dirs       map[uint64]rfs.InodeID
-	LastDir    uint64
 	Pages      []Pages
 	Sizes      []Size
 	Shelves    []Shelf
@@ -64,6 +60,7 @@ type State struct {
 	Moves      []Move
 	Wishes     []Wish
 	Rings      *Rings
+	Losses     []Loss
 }
 
 // Device is the kernel's end of the mount.
@@ -80,6 +77,7 @@ type Device struct {
 // Client is what the session holds for programs.
 type Client struct {
 	Session    rfs.SessionID
+	Nonce      uint64
 	Opens      []Open
 	Locks      []Lock
 	Unreported []rfs.InodeID // the next sync of these fails
@@ -92,6 +90,7 @@ type Open struct {
 	Flags  uint32  // client.OpenFlags
 	Failed string  // the error of all its calls
 	Owed   string  // the error of its next sync
+	End    int64   // after a death, the file must reach this far
 	Owners []Owner // who has taken locks through it
 }
 
@@ -199,6 +198,12 @@ type Wish struct {
 	Thread uint32
 	Dir    rfs.InodeID
 	Name   string
+}
+
+// A Loss is a change that has died with an earlier process. The next change of this user in this job fails.
+type Loss struct {
+	Inode     rfs.InodeID
+	User, Job uint32 // as in fair.Key
 }
 
 // Rings has the programs that bypass FUSE.

@@ -45,7 +45,7 @@ var rights = map[string]right{
 	// Commands. A replica also checks that a session is the client's own.
 	"OpenSession": clients, "EndSession": clients,
 	"Create": sessions, "Mknod": sessions, "Link": sessions, "Unlink": sessions, "Rename": sessions, "Setattr": sessions,
-	"Open": sessions, "Close": sessions, "Commit": sessions, "ReserveAppend": sessions, "TrimDone": sessions,
+	"Open": sessions, "Close": sessions, "Commit": sessions, "ReserveAppend": sessions, "TrimDone": sessions, "Adopt": sessions,
 	"Setxattr": sessions, "Removexattr": sessions, "SetLayout": sessions, "Lock": sessions, "Settle": sessions,
 	"Delegate": sessions, "RecallDone": sessions, "Batch": sessions, "Reserve": sessions, "Clone": sessions, "Unshare": sessions, "Publish": sessions,
 	"StampHashes": clients, "RecordHashes": clients, "SetStock": members,

@@ -286,6 +286,7 @@ type Command struct {
 	//	*Command_RecordHashes
 	//	*Command_SetStock
 	//	*Command_Freed
+	//	*Command_Adopt
 	//	*Command_NoteLoss
 	//	*Command_Flushed
 	//	*Command_NoteDamage
@@ -1013,6 +1014,15 @@ func (x *Command) GetFreed() *Freed {
 	return nil
 }
 
+func (x *Command) GetAdopt() *Adopt {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Adopt); ok {
+			return x.Adopt
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetNoteLoss() *NoteLoss {
 	if x != nil {
 		if x, ok := x.Op.(*Command_NoteLoss); ok {
@@ -1330,6 +1340,10 @@ type Command_Freed struct {
 	Freed *Freed `protobuf:"bytes,110,opt,name=freed,proto3,oneof"`
 }
 
+type Command_Adopt struct {
+	Adopt *Adopt `protobuf:"bytes,130,opt,name=adopt,proto3,oneof"`
+}
+
 type Command_NoteLoss struct {
 	NoteLoss *NoteLoss `protobuf:"bytes,114,opt,name=note_loss,json=noteLoss,proto3,oneof"`
 }
@@ -1483,6 +1497,8 @@ func (*Command_RecordHashes) isCommand_Op() {}
 func (*Command_SetStock) isCommand_Op() {}
 
 func (*Command_Freed) isCommand_Op() {}
+
+func (*Command_Adopt) isCommand_Op() {}
 
 func (*Command_NoteLoss) isCommand_Op() {}
 
@@ -1821,6 +1837,7 @@ type EndSession struct {
 	Sessions      []uint32               `protobuf:"varint,1,rep,packed,name=sessions,proto3" json:"sessions,omitempty"`
 	Expired       bool                   `protobuf:"varint,2,opt,name=expired,proto3" json:"expired,omitempty"` // the leases ended: sizes of files open for writing are to be recovered
 	Silent        bool                   `protobuf:"varint,3,opt,name=silent,proto3" json:"silent,omitempty"`   // the leader did not hear from their clients, which may come back; nobody evicted them
+	Killed        bool                   `protobuf:"varint,4,opt,name=killed,proto3" json:"killed,omitempty"`   // as expired, but sent by the successor of their process, with its nonce; since version 9
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1872,6 +1889,13 @@ func (x *EndSession) GetExpired() bool {
 func (x *EndSession) GetSilent() bool {
 	if x != nil {
 		return x.Silent
+	}
+	return false
+}
+
+func (x *EndSession) GetKilled() bool {
+	if x != nil {
+		return x.Killed
 	}
 	return false
 }
@@ -3959,6 +3983,68 @@ func (x *Lock) GetPredecessor() uint32 {
 	return 0
 }
 
+// Adopt gives the successor of a killed mount an idle open of a file, unless it has an open, and these locks beside those of
+// the dead sessions. Response.untouched is 0 if it has not got the locks. Since version 9.
+type Adopt struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Dead          []uint32               `protobuf:"varint,2,rep,packed,name=dead,proto3" json:"dead,omitempty"`
+	Locks         []*LockSpec            `protobuf:"bytes,3,rep,name=locks,proto3" json:"locks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Adopt) Reset() {
+	*x = Adopt{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Adopt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Adopt) ProtoMessage() {}
+
+func (x *Adopt) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Adopt.ProtoReflect.Descriptor instead.
+func (*Adopt) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *Adopt) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *Adopt) GetDead() []uint32 {
+	if x != nil {
+		return x.Dead
+	}
+	return nil
+}
+
+func (x *Adopt) GetLocks() []*LockSpec {
+	if x != nil {
+		return x.Locks
+	}
+	return nil
+}
+
 // Settle ends the request of an earlier command (same nonce, wait_seq). A lock that
 // was granted after a wait is confirmed. With cancel, a lock or an open is withdrawn,
 // and a command that has not been applied yet never will be.
@@ -3973,7 +4059,7 @@ type Settle struct {
 
 func (x *Settle) Reset() {
 	*x = Settle{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3985,7 +4071,7 @@ func (x *Settle) String() string {
 func (*Settle) ProtoMessage() {}
 
 func (x *Settle) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[39]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3998,7 +4084,7 @@ func (x *Settle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settle.ProtoReflect.Descriptor instead.
 func (*Settle) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{39}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Settle) GetWaitSeq() uint64 {
@@ -4032,7 +4118,7 @@ type SetLayout struct {
 
 func (x *SetLayout) Reset() {
 	*x = SetLayout{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4044,7 +4130,7 @@ func (x *SetLayout) String() string {
 func (*SetLayout) ProtoMessage() {}
 
 func (x *SetLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[40]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4057,7 +4143,7 @@ func (x *SetLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLayout.ProtoReflect.Descriptor instead.
 func (*SetLayout) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{40}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SetLayout) GetInode() uint64 {
@@ -4089,7 +4175,7 @@ type Delegate struct {
 
 func (x *Delegate) Reset() {
 	*x = Delegate{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4101,7 +4187,7 @@ func (x *Delegate) String() string {
 func (*Delegate) ProtoMessage() {}
 
 func (x *Delegate) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[41]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4114,7 +4200,7 @@ func (x *Delegate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delegate.ProtoReflect.Descriptor instead.
 func (*Delegate) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{41}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Delegate) GetInode() uint64 {
@@ -4165,7 +4251,7 @@ type Batch struct {
 
 func (x *Batch) Reset() {
 	*x = Batch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4177,7 +4263,7 @@ func (x *Batch) String() string {
 func (*Batch) ProtoMessage() {}
 
 func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[42]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4190,7 +4276,7 @@ func (x *Batch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Batch.ProtoReflect.Descriptor instead.
 func (*Batch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{42}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Batch) GetCommands() []*Command {
@@ -4227,7 +4313,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4239,7 +4325,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[43]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4252,7 +4338,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{43}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SetQuota) GetInode() uint64 {
@@ -4287,7 +4373,7 @@ type Amount struct {
 
 func (x *Amount) Reset() {
 	*x = Amount{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4299,7 +4385,7 @@ func (x *Amount) String() string {
 func (*Amount) ProtoMessage() {}
 
 func (x *Amount) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[44]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4312,7 +4398,7 @@ func (x *Amount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Amount.ProtoReflect.Descriptor instead.
 func (*Amount) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{44}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Amount) GetBytes() int64 {
@@ -4343,7 +4429,7 @@ type Reserve struct {
 
 func (x *Reserve) Reset() {
 	*x = Reserve{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4355,7 +4441,7 @@ func (x *Reserve) String() string {
 func (*Reserve) ProtoMessage() {}
 
 func (x *Reserve) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[45]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4368,7 +4454,7 @@ func (x *Reserve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reserve.ProtoReflect.Descriptor instead.
 func (*Reserve) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{45}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Reserve) GetAccount() uint64 {
@@ -4410,7 +4496,7 @@ type CountStep struct {
 
 func (x *CountStep) Reset() {
 	*x = CountStep{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4422,7 +4508,7 @@ func (x *CountStep) String() string {
 func (*CountStep) ProtoMessage() {}
 
 func (x *CountStep) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[46]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4435,7 +4521,7 @@ func (x *CountStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountStep.ProtoReflect.Descriptor instead.
 func (*CountStep) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{46}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *CountStep) GetInodes() []uint64 {
@@ -4460,7 +4546,7 @@ type LockSpec struct {
 
 func (x *LockSpec) Reset() {
 	*x = LockSpec{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4472,7 +4558,7 @@ func (x *LockSpec) String() string {
 func (*LockSpec) ProtoMessage() {}
 
 func (x *LockSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[47]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4485,7 +4571,7 @@ func (x *LockSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockSpec.ProtoReflect.Descriptor instead.
 func (*LockSpec) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{47}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *LockSpec) GetOwner() uint64 {
@@ -4548,7 +4634,7 @@ type Tag struct {
 
 func (x *Tag) Reset() {
 	*x = Tag{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4560,7 +4646,7 @@ func (x *Tag) String() string {
 func (*Tag) ProtoMessage() {}
 
 func (x *Tag) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[48]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4573,7 +4659,7 @@ func (x *Tag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tag.ProtoReflect.Descriptor instead.
 func (*Tag) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{48}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Tag) GetHlc() uint64 {
@@ -4609,7 +4695,7 @@ type Addr struct {
 
 func (x *Addr) Reset() {
 	*x = Addr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4621,7 +4707,7 @@ func (x *Addr) String() string {
 func (*Addr) ProtoMessage() {}
 
 func (x *Addr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[49]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4634,7 +4720,7 @@ func (x *Addr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Addr.ProtoReflect.Descriptor instead.
 func (*Addr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{49}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Addr) GetNetwork() string {
@@ -4677,7 +4763,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4689,7 +4775,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[50]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4702,7 +4788,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{50}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RegisterNode) GetId() []byte {
@@ -4749,7 +4835,7 @@ type RegisterTarget struct {
 
 func (x *RegisterTarget) Reset() {
 	*x = RegisterTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4761,7 +4847,7 @@ func (x *RegisterTarget) String() string {
 func (*RegisterTarget) ProtoMessage() {}
 
 func (x *RegisterTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[51]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4774,7 +4860,7 @@ func (x *RegisterTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterTarget.ProtoReflect.Descriptor instead.
 func (*RegisterTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{51}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RegisterTarget) GetId() []byte {
@@ -4844,7 +4930,7 @@ type TargetState struct {
 
 func (x *TargetState) Reset() {
 	*x = TargetState{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4856,7 +4942,7 @@ func (x *TargetState) String() string {
 func (*TargetState) ProtoMessage() {}
 
 func (x *TargetState) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[52]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4869,7 +4955,7 @@ func (x *TargetState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetState.ProtoReflect.Descriptor instead.
 func (*TargetState) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{52}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *TargetState) GetTargets() [][]byte {
@@ -4903,7 +4989,7 @@ type TargetSpace struct {
 
 func (x *TargetSpace) Reset() {
 	*x = TargetSpace{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4915,7 +5001,7 @@ func (x *TargetSpace) String() string {
 func (*TargetSpace) ProtoMessage() {}
 
 func (x *TargetSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[53]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4928,7 +5014,7 @@ func (x *TargetSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetSpace.ProtoReflect.Descriptor instead.
 func (*TargetSpace) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{53}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *TargetSpace) GetSpaces() []*Space {
@@ -4956,7 +5042,7 @@ type Space struct {
 
 func (x *Space) Reset() {
 	*x = Space{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4968,7 +5054,7 @@ func (x *Space) String() string {
 func (*Space) ProtoMessage() {}
 
 func (x *Space) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[54]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4981,7 +5067,7 @@ func (x *Space) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Space.ProtoReflect.Descriptor instead.
 func (*Space) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{54}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Space) GetTarget() []byte {
@@ -5016,7 +5102,7 @@ type SlotSynced struct {
 
 func (x *SlotSynced) Reset() {
 	*x = SlotSynced{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5028,7 +5114,7 @@ func (x *SlotSynced) String() string {
 func (*SlotSynced) ProtoMessage() {}
 
 func (x *SlotSynced) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[55]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5041,7 +5127,7 @@ func (x *SlotSynced) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotSynced.ProtoReflect.Descriptor instead.
 func (*SlotSynced) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{55}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *SlotSynced) GetTarget() []byte {
@@ -5068,7 +5154,7 @@ type TargetsSynced struct {
 
 func (x *TargetsSynced) Reset() {
 	*x = TargetsSynced{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5080,7 +5166,7 @@ func (x *TargetsSynced) String() string {
 func (*TargetsSynced) ProtoMessage() {}
 
 func (x *TargetsSynced) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[56]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5093,7 +5179,7 @@ func (x *TargetsSynced) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetsSynced.ProtoReflect.Descriptor instead.
 func (*TargetsSynced) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{56}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *TargetsSynced) GetReports() []*SlotSynced {
@@ -5116,7 +5202,7 @@ type SlotEpoch struct {
 
 func (x *SlotEpoch) Reset() {
 	*x = SlotEpoch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5128,7 +5214,7 @@ func (x *SlotEpoch) String() string {
 func (*SlotEpoch) ProtoMessage() {}
 
 func (x *SlotEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[57]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5141,7 +5227,7 @@ func (x *SlotEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotEpoch.ProtoReflect.Descriptor instead.
 func (*SlotEpoch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{57}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SlotEpoch) GetSlot() uint32 {
@@ -5194,7 +5280,7 @@ type CreatePool struct {
 
 func (x *CreatePool) Reset() {
 	*x = CreatePool{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5206,7 +5292,7 @@ func (x *CreatePool) String() string {
 func (*CreatePool) ProtoMessage() {}
 
 func (x *CreatePool) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[58]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5219,7 +5305,7 @@ func (x *CreatePool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePool.ProtoReflect.Descriptor instead.
 func (*CreatePool) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{58}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *CreatePool) GetName() string {
@@ -5282,7 +5368,7 @@ type DrainTarget struct {
 
 func (x *DrainTarget) Reset() {
 	*x = DrainTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5294,7 +5380,7 @@ func (x *DrainTarget) String() string {
 func (*DrainTarget) ProtoMessage() {}
 
 func (x *DrainTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[59]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5307,7 +5393,7 @@ func (x *DrainTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainTarget.ProtoReflect.Descriptor instead.
 func (*DrainTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{59}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *DrainTarget) GetTarget() []byte {
@@ -5341,7 +5427,7 @@ type RemoveTarget struct {
 
 func (x *RemoveTarget) Reset() {
 	*x = RemoveTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5353,7 +5439,7 @@ func (x *RemoveTarget) String() string {
 func (*RemoveTarget) ProtoMessage() {}
 
 func (x *RemoveTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[60]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5366,7 +5452,7 @@ func (x *RemoveTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveTarget.ProtoReflect.Descriptor instead.
 func (*RemoveTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{60}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RemoveTarget) GetTarget() []byte {
@@ -5392,7 +5478,7 @@ type RemoveNode struct {
 
 func (x *RemoveNode) Reset() {
 	*x = RemoveNode{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5404,7 +5490,7 @@ func (x *RemoveNode) String() string {
 func (*RemoveNode) ProtoMessage() {}
 
 func (x *RemoveNode) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[61]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5417,7 +5503,7 @@ func (x *RemoveNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNode.ProtoReflect.Descriptor instead.
 func (*RemoveNode) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{61}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RemoveNode) GetNode() []byte {
@@ -5437,7 +5523,7 @@ type MoveSlots struct {
 
 func (x *MoveSlots) Reset() {
 	*x = MoveSlots{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5449,7 +5535,7 @@ func (x *MoveSlots) String() string {
 func (*MoveSlots) ProtoMessage() {}
 
 func (x *MoveSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[62]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5462,7 +5548,7 @@ func (x *MoveSlots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveSlots.ProtoReflect.Descriptor instead.
 func (*MoveSlots) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{62}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *MoveSlots) GetMoves() []*Move {
@@ -5485,7 +5571,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5497,7 +5583,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[63]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5510,7 +5596,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{63}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Move) GetPool() uint32 {
@@ -5560,7 +5646,7 @@ type Maintenance struct {
 
 func (x *Maintenance) Reset() {
 	*x = Maintenance{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5572,7 +5658,7 @@ func (x *Maintenance) String() string {
 func (*Maintenance) ProtoMessage() {}
 
 func (x *Maintenance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[64]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5585,7 +5671,7 @@ func (x *Maintenance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintenance.ProtoReflect.Descriptor instead.
 func (*Maintenance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{64}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Maintenance) GetNode() []byte {
@@ -5618,7 +5704,7 @@ type AcceptLoss struct {
 
 func (x *AcceptLoss) Reset() {
 	*x = AcceptLoss{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5630,7 +5716,7 @@ func (x *AcceptLoss) String() string {
 func (*AcceptLoss) ProtoMessage() {}
 
 func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[65]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5643,7 +5729,7 @@ func (x *AcceptLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptLoss.ProtoReflect.Descriptor instead.
 func (*AcceptLoss) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{65}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
 // RebuildWithin sets the time from the failure of a target to the end of its rebuild.
@@ -5656,7 +5742,7 @@ type RebuildWithin struct {
 
 func (x *RebuildWithin) Reset() {
 	*x = RebuildWithin{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5668,7 +5754,7 @@ func (x *RebuildWithin) String() string {
 func (*RebuildWithin) ProtoMessage() {}
 
 func (x *RebuildWithin) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[66]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5681,7 +5767,7 @@ func (x *RebuildWithin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebuildWithin.ProtoReflect.Descriptor instead.
 func (*RebuildWithin) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RebuildWithin) GetLength() int64 {
@@ -5704,7 +5790,7 @@ type RaiseVersion struct {
 
 func (x *RaiseVersion) Reset() {
 	*x = RaiseVersion{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5716,7 +5802,7 @@ func (x *RaiseVersion) String() string {
 func (*RaiseVersion) ProtoMessage() {}
 
 func (x *RaiseVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5729,7 +5815,7 @@ func (x *RaiseVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseVersion.ProtoReflect.Descriptor instead.
 func (*RaiseVersion) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *RaiseVersion) GetVersion() uint32 {
@@ -5786,7 +5872,7 @@ type Repair struct {
 
 func (x *Repair) Reset() {
 	*x = Repair{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5798,7 +5884,7 @@ func (x *Repair) String() string {
 func (*Repair) ProtoMessage() {}
 
 func (x *Repair) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5811,7 +5897,7 @@ func (x *Repair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Repair.ProtoReflect.Descriptor instead.
 func (*Repair) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Repair) GetInode() uint64 {
@@ -5901,7 +5987,7 @@ type Purged struct {
 
 func (x *Purged) Reset() {
 	*x = Purged{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5913,7 +5999,7 @@ func (x *Purged) String() string {
 func (*Purged) ProtoMessage() {}
 
 func (x *Purged) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5926,7 +6012,7 @@ func (x *Purged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purged.ProtoReflect.Descriptor instead.
 func (*Purged) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Purged) GetCursors() []*Cursor {
@@ -5947,7 +6033,7 @@ type Cursor struct {
 
 func (x *Cursor) Reset() {
 	*x = Cursor{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5959,7 +6045,7 @@ func (x *Cursor) String() string {
 func (*Cursor) ProtoMessage() {}
 
 func (x *Cursor) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5972,7 +6058,7 @@ func (x *Cursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cursor.ProtoReflect.Descriptor instead.
 func (*Cursor) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Cursor) GetTarget() []byte {
@@ -6006,7 +6092,7 @@ type TrimSwept struct {
 
 func (x *TrimSwept) Reset() {
 	*x = TrimSwept{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6018,7 +6104,7 @@ func (x *TrimSwept) String() string {
 func (*TrimSwept) ProtoMessage() {}
 
 func (x *TrimSwept) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6031,7 +6117,7 @@ func (x *TrimSwept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimSwept.ProtoReflect.Descriptor instead.
 func (*TrimSwept) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *TrimSwept) GetInode() uint64 {
@@ -6060,7 +6146,7 @@ type Recovered struct {
 
 func (x *Recovered) Reset() {
 	*x = Recovered{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6072,7 +6158,7 @@ func (x *Recovered) String() string {
 func (*Recovered) ProtoMessage() {}
 
 func (x *Recovered) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6085,7 +6171,7 @@ func (x *Recovered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovered.ProtoReflect.Descriptor instead.
 func (*Recovered) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Recovered) GetInode() uint64 {
@@ -6157,7 +6243,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6169,7 +6255,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6182,7 +6268,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Query) GetSession() uint32 {
@@ -6730,7 +6816,7 @@ type Queries struct {
 
 func (x *Queries) Reset() {
 	*x = Queries{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6742,7 +6828,7 @@ func (x *Queries) String() string {
 func (*Queries) ProtoMessage() {}
 
 func (x *Queries) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6755,7 +6841,7 @@ func (x *Queries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queries.ProtoReflect.Descriptor instead.
 func (*Queries) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Queries) GetAll() []*Query {
@@ -6777,7 +6863,7 @@ type ListTree struct {
 
 func (x *ListTree) Reset() {
 	*x = ListTree{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6789,7 +6875,7 @@ func (x *ListTree) String() string {
 func (*ListTree) ProtoMessage() {}
 
 func (x *ListTree) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6802,7 +6888,7 @@ func (x *ListTree) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTree.ProtoReflect.Descriptor instead.
 func (*ListTree) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ListTree) GetDirs() []uint64 {
@@ -6829,7 +6915,7 @@ type ListOwners struct {
 
 func (x *ListOwners) Reset() {
 	*x = ListOwners{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6841,7 +6927,7 @@ func (x *ListOwners) String() string {
 func (*ListOwners) ProtoMessage() {}
 
 func (x *ListOwners) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6854,7 +6940,7 @@ func (x *ListOwners) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOwners.ProtoReflect.Descriptor instead.
 func (*ListOwners) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ListOwners) GetFirst() uint32 {
@@ -6875,7 +6961,7 @@ type Untouched struct {
 
 func (x *Untouched) Reset() {
 	*x = Untouched{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6887,7 +6973,7 @@ func (x *Untouched) String() string {
 func (*Untouched) ProtoMessage() {}
 
 func (x *Untouched) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6900,7 +6986,7 @@ func (x *Untouched) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Untouched.ProtoReflect.Descriptor instead.
 func (*Untouched) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Untouched) GetInode() uint64 {
@@ -6939,7 +7025,7 @@ type UseRange struct {
 
 func (x *UseRange) Reset() {
 	*x = UseRange{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6951,7 +7037,7 @@ func (x *UseRange) String() string {
 func (*UseRange) ProtoMessage() {}
 
 func (x *UseRange) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6964,7 +7050,7 @@ func (x *UseRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseRange.ProtoReflect.Descriptor instead.
 func (*UseRange) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *UseRange) GetInode() uint64 {
@@ -7047,7 +7133,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7059,7 +7145,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7072,7 +7158,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Range) GetFrom() int64 {
@@ -7099,7 +7185,7 @@ type ListQuotas struct {
 
 func (x *ListQuotas) Reset() {
 	*x = ListQuotas{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7111,7 +7197,7 @@ func (x *ListQuotas) String() string {
 func (*ListQuotas) ProtoMessage() {}
 
 func (x *ListQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7124,7 +7210,7 @@ func (x *ListQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotas.ProtoReflect.Descriptor instead.
 func (*ListQuotas) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListQuotas) GetAccount() uint64 {
@@ -7148,7 +7234,7 @@ type Lookup struct {
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7160,7 +7246,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7173,7 +7259,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Lookup) GetParent() uint64 {
@@ -7221,7 +7307,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7233,7 +7319,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7246,7 +7332,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Claim) GetName() []byte {
@@ -7274,7 +7360,7 @@ type Getattr struct {
 
 func (x *Getattr) Reset() {
 	*x = Getattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7286,7 +7372,7 @@ func (x *Getattr) String() string {
 func (*Getattr) ProtoMessage() {}
 
 func (x *Getattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7299,7 +7385,7 @@ func (x *Getattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getattr.ProtoReflect.Descriptor instead.
 func (*Getattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Getattr) GetInode() uint64 {
@@ -7338,7 +7424,7 @@ type Readdir struct {
 
 func (x *Readdir) Reset() {
 	*x = Readdir{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7350,7 +7436,7 @@ func (x *Readdir) String() string {
 func (*Readdir) ProtoMessage() {}
 
 func (x *Readdir) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7363,7 +7449,7 @@ func (x *Readdir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readdir.ProtoReflect.Descriptor instead.
 func (*Readdir) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Readdir) GetInode() uint64 {
@@ -7424,7 +7510,7 @@ type Readlink struct {
 
 func (x *Readlink) Reset() {
 	*x = Readlink{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7436,7 +7522,7 @@ func (x *Readlink) String() string {
 func (*Readlink) ProtoMessage() {}
 
 func (x *Readlink) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7449,7 +7535,7 @@ func (x *Readlink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readlink.ProtoReflect.Descriptor instead.
 func (*Readlink) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Readlink) GetInode() uint64 {
@@ -7469,7 +7555,7 @@ type Getxattr struct {
 
 func (x *Getxattr) Reset() {
 	*x = Getxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7481,7 +7567,7 @@ func (x *Getxattr) String() string {
 func (*Getxattr) ProtoMessage() {}
 
 func (x *Getxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7494,7 +7580,7 @@ func (x *Getxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getxattr.ProtoReflect.Descriptor instead.
 func (*Getxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Getxattr) GetInode() uint64 {
@@ -7521,7 +7607,7 @@ type Listxattr struct {
 
 func (x *Listxattr) Reset() {
 	*x = Listxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7533,7 +7619,7 @@ func (x *Listxattr) String() string {
 func (*Listxattr) ProtoMessage() {}
 
 func (x *Listxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7546,7 +7632,7 @@ func (x *Listxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listxattr.ProtoReflect.Descriptor instead.
 func (*Listxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Listxattr) GetInode() uint64 {
@@ -7573,7 +7659,7 @@ type TestLock struct {
 
 func (x *TestLock) Reset() {
 	*x = TestLock{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7585,7 +7671,7 @@ func (x *TestLock) String() string {
 func (*TestLock) ProtoMessage() {}
 
 func (x *TestLock) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7598,7 +7684,7 @@ func (x *TestLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLock.ProtoReflect.Descriptor instead.
 func (*TestLock) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *TestLock) GetInode() uint64 {
@@ -7623,7 +7709,7 @@ type StatfsQuery struct {
 
 func (x *StatfsQuery) Reset() {
 	*x = StatfsQuery{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7635,7 +7721,7 @@ func (x *StatfsQuery) String() string {
 func (*StatfsQuery) ProtoMessage() {}
 
 func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7648,7 +7734,7 @@ func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatfsQuery.ProtoReflect.Descriptor instead.
 func (*StatfsQuery) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 type GetMap struct {
@@ -7663,7 +7749,7 @@ type GetMap struct {
 
 func (x *GetMap) Reset() {
 	*x = GetMap{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7675,7 +7761,7 @@ func (x *GetMap) String() string {
 func (*GetMap) ProtoMessage() {}
 
 func (x *GetMap) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7688,7 +7774,7 @@ func (x *GetMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMap.ProtoReflect.Descriptor instead.
 func (*GetMap) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *GetMap) GetMin() uint32 {
@@ -7730,7 +7816,7 @@ type EventDone struct {
 
 func (x *EventDone) Reset() {
 	*x = EventDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7742,7 +7828,7 @@ func (x *EventDone) String() string {
 func (*EventDone) ProtoMessage() {}
 
 func (x *EventDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7755,7 +7841,7 @@ func (x *EventDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventDone.ProtoReflect.Descriptor instead.
 func (*EventDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *EventDone) GetNumber() uint64 {
@@ -7788,7 +7874,7 @@ type Openers struct {
 
 func (x *Openers) Reset() {
 	*x = Openers{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7800,7 +7886,7 @@ func (x *Openers) String() string {
 func (*Openers) ProtoMessage() {}
 
 func (x *Openers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7813,7 +7899,7 @@ func (x *Openers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Openers.ProtoReflect.Descriptor instead.
 func (*Openers) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Openers) GetInode() uint64 {
@@ -7832,7 +7918,7 @@ type ListSessions struct {
 
 func (x *ListSessions) Reset() {
 	*x = ListSessions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7844,7 +7930,7 @@ func (x *ListSessions) String() string {
 func (*ListSessions) ProtoMessage() {}
 
 func (x *ListSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7857,7 +7943,7 @@ func (x *ListSessions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessions.ProtoReflect.Descriptor instead.
 func (*ListSessions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ListSessions) GetFenced() bool {
@@ -7880,7 +7966,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7892,7 +7978,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7905,7 +7991,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Heartbeat) GetNode() []byte {
@@ -7961,7 +8047,7 @@ type TargetReport struct {
 
 func (x *TargetReport) Reset() {
 	*x = TargetReport{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7973,7 +8059,7 @@ func (x *TargetReport) String() string {
 func (*TargetReport) ProtoMessage() {}
 
 func (x *TargetReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7986,7 +8072,7 @@ func (x *TargetReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetReport.ProtoReflect.Descriptor instead.
 func (*TargetReport) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *TargetReport) GetTarget() []byte {
@@ -8070,7 +8156,7 @@ type ReportTarget struct {
 
 func (x *ReportTarget) Reset() {
 	*x = ReportTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8082,7 +8168,7 @@ func (x *ReportTarget) String() string {
 func (*ReportTarget) ProtoMessage() {}
 
 func (x *ReportTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8095,7 +8181,7 @@ func (x *ReportTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTarget.ProtoReflect.Descriptor instead.
 func (*ReportTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ReportTarget) GetTarget() []byte {
@@ -8198,7 +8284,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8210,7 +8296,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8223,7 +8309,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Response) GetStatus() uint32 {
@@ -8729,7 +8815,7 @@ type RangeLease struct {
 
 func (x *RangeLease) Reset() {
 	*x = RangeLease{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8741,7 +8827,7 @@ func (x *RangeLease) String() string {
 func (*RangeLease) ProtoMessage() {}
 
 func (x *RangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8754,7 +8840,7 @@ func (x *RangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeLease.ProtoReflect.Descriptor instead.
 func (*RangeLease) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *RangeLease) GetNumber() uint64 {
@@ -8800,7 +8886,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8812,7 +8898,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8825,7 +8911,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Quota) GetAccount() uint64 {
@@ -8888,7 +8974,7 @@ type SessionInfo struct {
 
 func (x *SessionInfo) Reset() {
 	*x = SessionInfo{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8900,7 +8986,7 @@ func (x *SessionInfo) String() string {
 func (*SessionInfo) ProtoMessage() {}
 
 func (x *SessionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8913,7 +8999,7 @@ func (x *SessionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionInfo.ProtoReflect.Descriptor instead.
 func (*SessionInfo) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *SessionInfo) GetId() uint32 {
@@ -9014,7 +9100,7 @@ type Attr struct {
 
 func (x *Attr) Reset() {
 	*x = Attr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9026,7 +9112,7 @@ func (x *Attr) String() string {
 func (*Attr) ProtoMessage() {}
 
 func (x *Attr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9039,7 +9125,7 @@ func (x *Attr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attr.ProtoReflect.Descriptor instead.
 func (*Attr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Attr) GetInode() uint64 {
@@ -9245,7 +9331,7 @@ type Layout struct {
 
 func (x *Layout) Reset() {
 	*x = Layout{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9257,7 +9343,7 @@ func (x *Layout) String() string {
 func (*Layout) ProtoMessage() {}
 
 func (x *Layout) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9270,7 +9356,7 @@ func (x *Layout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Layout.ProtoReflect.Descriptor instead.
 func (*Layout) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Layout) GetPool() uint32 {
@@ -9326,7 +9412,7 @@ type Trim struct {
 
 func (x *Trim) Reset() {
 	*x = Trim{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9338,7 +9424,7 @@ func (x *Trim) String() string {
 func (*Trim) ProtoMessage() {}
 
 func (x *Trim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9351,7 +9437,7 @@ func (x *Trim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trim.ProtoReflect.Descriptor instead.
 func (*Trim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Trim) GetSize() int64 {
@@ -9386,7 +9472,7 @@ type OpenResult struct {
 
 func (x *OpenResult) Reset() {
 	*x = OpenResult{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9398,7 +9484,7 @@ func (x *OpenResult) String() string {
 func (*OpenResult) ProtoMessage() {}
 
 func (x *OpenResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9411,7 +9497,7 @@ func (x *OpenResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenResult.ProtoReflect.Descriptor instead.
 func (*OpenResult) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *OpenResult) GetCache() uint32 {
@@ -9449,7 +9535,7 @@ type DirEntry struct {
 
 func (x *DirEntry) Reset() {
 	*x = DirEntry{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9461,7 +9547,7 @@ func (x *DirEntry) String() string {
 func (*DirEntry) ProtoMessage() {}
 
 func (x *DirEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9474,7 +9560,7 @@ func (x *DirEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirEntry.ProtoReflect.Descriptor instead.
 func (*DirEntry) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *DirEntry) GetName() []byte {
@@ -9530,7 +9616,7 @@ type Xattrs struct {
 
 func (x *Xattrs) Reset() {
 	*x = Xattrs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9542,7 +9628,7 @@ func (x *Xattrs) String() string {
 func (*Xattrs) ProtoMessage() {}
 
 func (x *Xattrs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9555,7 +9641,7 @@ func (x *Xattrs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Xattrs.ProtoReflect.Descriptor instead.
 func (*Xattrs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Xattrs) GetNames() [][]byte {
@@ -9585,7 +9671,7 @@ type Opener struct {
 
 func (x *Opener) Reset() {
 	*x = Opener{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9597,7 +9683,7 @@ func (x *Opener) String() string {
 func (*Opener) ProtoMessage() {}
 
 func (x *Opener) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9610,7 +9696,7 @@ func (x *Opener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opener.ProtoReflect.Descriptor instead.
 func (*Opener) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *Opener) GetSession() uint32 {
@@ -9662,7 +9748,7 @@ type Statfs struct {
 
 func (x *Statfs) Reset() {
 	*x = Statfs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9674,7 +9760,7 @@ func (x *Statfs) String() string {
 func (*Statfs) ProtoMessage() {}
 
 func (x *Statfs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9687,7 +9773,7 @@ func (x *Statfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Statfs.ProtoReflect.Descriptor instead.
 func (*Statfs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Statfs) GetCapacity() int64 {
@@ -9746,7 +9832,7 @@ type MapChunk struct {
 
 func (x *MapChunk) Reset() {
 	*x = MapChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9758,7 +9844,7 @@ func (x *MapChunk) String() string {
 func (*MapChunk) ProtoMessage() {}
 
 func (x *MapChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9771,7 +9857,7 @@ func (x *MapChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapChunk.ProtoReflect.Descriptor instead.
 func (*MapChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *MapChunk) GetEpoch() uint32 {
@@ -9834,7 +9920,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9846,7 +9932,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9859,7 +9945,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *HeartbeatReply) GetMapEpoch() uint32 {
@@ -9949,7 +10035,7 @@ type EventsRequest struct {
 
 func (x *EventsRequest) Reset() {
 	*x = EventsRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9961,7 +10047,7 @@ func (x *EventsRequest) String() string {
 func (*EventsRequest) ProtoMessage() {}
 
 func (x *EventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9974,7 +10060,7 @@ func (x *EventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventsRequest.ProtoReflect.Descriptor instead.
 func (*EventsRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *EventsRequest) GetCluster() []byte {
@@ -10103,7 +10189,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10115,7 +10201,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10128,7 +10214,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -10193,7 +10279,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10205,7 +10291,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10218,7 +10304,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Recall) GetInode() uint64 {
@@ -10274,7 +10360,7 @@ type SizeWanted struct {
 
 func (x *SizeWanted) Reset() {
 	*x = SizeWanted{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10286,7 +10372,7 @@ func (x *SizeWanted) String() string {
 func (*SizeWanted) ProtoMessage() {}
 
 func (x *SizeWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10299,7 +10385,7 @@ func (x *SizeWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizeWanted.ProtoReflect.Descriptor instead.
 func (*SizeWanted) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *SizeWanted) GetInode() uint64 {
@@ -10340,7 +10426,7 @@ type RaftBatch struct {
 
 func (x *RaftBatch) Reset() {
 	*x = RaftBatch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10352,7 +10438,7 @@ func (x *RaftBatch) String() string {
 func (*RaftBatch) ProtoMessage() {}
 
 func (x *RaftBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10365,7 +10451,7 @@ func (x *RaftBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaftBatch.ProtoReflect.Descriptor instead.
 func (*RaftBatch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *RaftBatch) GetCluster() []byte {
@@ -10448,7 +10534,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10460,7 +10546,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10473,7 +10559,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *SnapshotChunk) GetCluster() []byte {
@@ -10559,7 +10645,7 @@ type AdminRequest struct {
 
 func (x *AdminRequest) Reset() {
 	*x = AdminRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10571,7 +10657,7 @@ func (x *AdminRequest) String() string {
 func (*AdminRequest) ProtoMessage() {}
 
 func (x *AdminRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10584,7 +10670,7 @@ func (x *AdminRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminRequest.ProtoReflect.Descriptor instead.
 func (*AdminRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *AdminRequest) GetCluster() []byte {
@@ -10735,7 +10821,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10747,7 +10833,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10760,7 +10846,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Status) GetLeader() bool {
@@ -10791,7 +10877,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10803,7 +10889,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10816,7 +10902,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Init) GetCluster() []byte {
@@ -10870,7 +10956,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10882,7 +10968,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10895,7 +10981,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *AddMember) GetAddr() *Addr {
@@ -10914,7 +11000,7 @@ type RemoveMember struct {
 
 func (x *RemoveMember) Reset() {
 	*x = RemoveMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10926,7 +11012,7 @@ func (x *RemoveMember) String() string {
 func (*RemoveMember) ProtoMessage() {}
 
 func (x *RemoveMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10939,7 +11025,7 @@ func (x *RemoveMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMember.ProtoReflect.Descriptor instead.
 func (*RemoveMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *RemoveMember) GetId() uint64 {
@@ -10962,7 +11048,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10974,7 +11060,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10987,7 +11073,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *Backup) GetId() uint64 {
@@ -11030,7 +11116,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11042,7 +11128,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11055,7 +11141,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *Transfer) GetId() uint64 {
@@ -11089,7 +11175,7 @@ type Upgrade struct {
 
 func (x *Upgrade) Reset() {
 	*x = Upgrade{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11101,7 +11187,7 @@ func (x *Upgrade) String() string {
 func (*Upgrade) ProtoMessage() {}
 
 func (x *Upgrade) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11114,7 +11200,7 @@ func (x *Upgrade) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upgrade.ProtoReflect.Descriptor instead.
 func (*Upgrade) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *Upgrade) GetForce() bool {
@@ -11136,7 +11222,7 @@ type Versions struct {
 
 func (x *Versions) Reset() {
 	*x = Versions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11148,7 +11234,7 @@ func (x *Versions) String() string {
 func (*Versions) ProtoMessage() {}
 
 func (x *Versions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11161,7 +11247,7 @@ func (x *Versions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Versions.ProtoReflect.Descriptor instead.
 func (*Versions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Versions) GetCluster() uint32 {
@@ -11197,7 +11283,7 @@ type Participant struct {
 
 func (x *Participant) Reset() {
 	*x = Participant{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11209,7 +11295,7 @@ func (x *Participant) String() string {
 func (*Participant) ProtoMessage() {}
 
 func (x *Participant) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11222,7 +11308,7 @@ func (x *Participant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Participant.ProtoReflect.Descriptor instead.
 func (*Participant) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *Participant) GetKind() string {
@@ -11264,7 +11350,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11276,7 +11362,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11289,7 +11375,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Member) GetId() uint64 {
@@ -11360,7 +11446,7 @@ type ReplicaStatus struct {
 
 func (x *ReplicaStatus) Reset() {
 	*x = ReplicaStatus{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[128]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11372,7 +11458,7 @@ func (x *ReplicaStatus) String() string {
 func (*ReplicaStatus) ProtoMessage() {}
 
 func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[128]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11385,7 +11471,7 @@ func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *ReplicaStatus) GetCluster() []byte {
@@ -11673,7 +11759,7 @@ type Borders struct {
 
 func (x *Borders) Reset() {
 	*x = Borders{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[129]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11685,7 +11771,7 @@ func (x *Borders) String() string {
 func (*Borders) ProtoMessage() {}
 
 func (x *Borders) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[129]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11698,7 +11784,7 @@ func (x *Borders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Borders.ProtoReflect.Descriptor instead.
 func (*Borders) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{129}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *Borders) GetGroup() uint32 {
@@ -11732,7 +11818,7 @@ type Border struct {
 
 func (x *Border) Reset() {
 	*x = Border{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[130]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11744,7 +11830,7 @@ func (x *Border) String() string {
 func (*Border) ProtoMessage() {}
 
 func (x *Border) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[130]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11757,7 +11843,7 @@ func (x *Border) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Border.ProtoReflect.Descriptor instead.
 func (*Border) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{130}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *Border) GetDir() uint64 {
@@ -11786,7 +11872,7 @@ type Way struct {
 
 func (x *Way) Reset() {
 	*x = Way{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[131]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11798,7 +11884,7 @@ func (x *Way) String() string {
 func (*Way) ProtoMessage() {}
 
 func (x *Way) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[131]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11811,7 +11897,7 @@ func (x *Way) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Way.ProtoReflect.Descriptor instead.
 func (*Way) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{131}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *Way) GetName() string {
@@ -11849,7 +11935,7 @@ type HoldUp struct {
 
 func (x *HoldUp) Reset() {
 	*x = HoldUp{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[132]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11861,7 +11947,7 @@ func (x *HoldUp) String() string {
 func (*HoldUp) ProtoMessage() {}
 
 func (x *HoldUp) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[132]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11874,7 +11960,7 @@ func (x *HoldUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldUp.ProtoReflect.Descriptor instead.
 func (*HoldUp) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{132}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *HoldUp) GetSession() uint32 {
@@ -11927,7 +12013,7 @@ type Rebuild struct {
 
 func (x *Rebuild) Reset() {
 	*x = Rebuild{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[133]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11939,7 +12025,7 @@ func (x *Rebuild) String() string {
 func (*Rebuild) ProtoMessage() {}
 
 func (x *Rebuild) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[133]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11952,7 +12038,7 @@ func (x *Rebuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebuild.ProtoReflect.Descriptor instead.
 func (*Rebuild) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{133}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *Rebuild) GetLeft() uint64 {
@@ -12010,7 +12096,7 @@ type Balance struct {
 
 func (x *Balance) Reset() {
 	*x = Balance{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[134]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12022,7 +12108,7 @@ func (x *Balance) String() string {
 func (*Balance) ProtoMessage() {}
 
 func (x *Balance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[134]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12035,7 +12121,7 @@ func (x *Balance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance.ProtoReflect.Descriptor instead.
 func (*Balance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{134}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *Balance) GetLeft() uint64 {
@@ -12079,7 +12165,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[135]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12091,7 +12177,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[135]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12104,7 +12190,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{135}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *Progress) GetId() uint64 {
@@ -12158,7 +12244,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bLockWait\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x04R\x05nonce\x12\x19\n" +
-	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xe8 \n" +
+	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\x94!\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x04R\x05nonce\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x10\n" +
@@ -12252,7 +12338,8 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\fstamp_hashes\x18b \x01(\v2\x17.rfs.metapb.StampHashesH\x00R\vstampHashes\x12?\n" +
 	"\rrecord_hashes\x18c \x01(\v2\x18.rfs.metapb.RecordHashesH\x00R\frecordHashes\x123\n" +
 	"\tset_stock\x18d \x01(\v2\x14.rfs.metapb.SetStockH\x00R\bsetStock\x12)\n" +
-	"\x05freed\x18n \x01(\v2\x11.rfs.metapb.FreedH\x00R\x05freed\x123\n" +
+	"\x05freed\x18n \x01(\v2\x11.rfs.metapb.FreedH\x00R\x05freed\x12*\n" +
+	"\x05adopt\x18\x82\x01 \x01(\v2\x11.rfs.metapb.AdoptH\x00R\x05adopt\x123\n" +
 	"\tnote_loss\x18r \x01(\v2\x14.rfs.metapb.NoteLossH\x00R\bnoteLoss\x12/\n" +
 	"\aflushed\x18s \x01(\v2\x13.rfs.metapb.FlushedH\x00R\aflushed\x129\n" +
 	"\vnote_damage\x18t \x01(\v2\x16.rfs.metapb.NoteDamageH\x00R\n" +
@@ -12276,12 +12363,13 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\vOpenSession\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\tR\x03job\x12\x14\n" +
-	"\x05joins\x18\x03 \x01(\rR\x05joins\"Z\n" +
+	"\x05joins\x18\x03 \x01(\rR\x05joins\"r\n" +
 	"\n" +
 	"EndSession\x12\x1a\n" +
 	"\bsessions\x18\x01 \x03(\rR\bsessions\x12\x18\n" +
 	"\aexpired\x18\x02 \x01(\bR\aexpired\x12\x16\n" +
-	"\x06silent\x18\x03 \x01(\bR\x06silent\"\x83\x03\n" +
+	"\x06silent\x18\x03 \x01(\bR\x06silent\x12\x16\n" +
+	"\x06killed\x18\x04 \x01(\bR\x06killed\"\x83\x03\n" +
 	"\x06Create\x12\x16\n" +
 	"\x06parent\x18\x01 \x01(\x04R\x06parent\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x12\n" +
@@ -12464,7 +12552,11 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04spec\x18\x02 \x01(\v2\x14.rfs.metapb.LockSpecR\x04spec\x12\x12\n" +
 	"\x04wait\x18\x03 \x01(\bR\x04wait\x12\x12\n" +
 	"\x04home\x18\x04 \x01(\bR\x04home\x12 \n" +
-	"\vpredecessor\x18\x05 \x01(\rR\vpredecessor\"O\n" +
+	"\vpredecessor\x18\x05 \x01(\rR\vpredecessor\"]\n" +
+	"\x05Adopt\x12\x14\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
+	"\x04dead\x18\x02 \x03(\rR\x04dead\x12*\n" +
+	"\x05locks\x18\x03 \x03(\v2\x14.rfs.metapb.LockSpecR\x05locks\"O\n" +
 	"\x06Settle\x12\x19\n" +
 	"\bwait_seq\x18\x01 \x01(\x04R\awaitSeq\x12\x16\n" +
 	"\x06cancel\x18\x02 \x01(\bR\x06cancel\x12\x12\n" +
@@ -13149,7 +13241,7 @@ func file_raftmeta_metapb_meta_proto_rawDescGZIP() []byte {
 	return file_raftmeta_metapb_meta_proto_rawDescData
 }
 
-var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 136)
+var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 137)
 var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Request)(nil),         // 0: rfs.metapb.Request
 	(*LockWait)(nil),        // 1: rfs.metapb.LockWait
@@ -13190,154 +13282,155 @@ var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*RecallDone)(nil),      // 36: rfs.metapb.RecallDone
 	(*HeldLocks)(nil),       // 37: rfs.metapb.HeldLocks
 	(*Lock)(nil),            // 38: rfs.metapb.Lock
-	(*Settle)(nil),          // 39: rfs.metapb.Settle
-	(*SetLayout)(nil),       // 40: rfs.metapb.SetLayout
-	(*Delegate)(nil),        // 41: rfs.metapb.Delegate
-	(*Batch)(nil),           // 42: rfs.metapb.Batch
-	(*SetQuota)(nil),        // 43: rfs.metapb.SetQuota
-	(*Amount)(nil),          // 44: rfs.metapb.Amount
-	(*Reserve)(nil),         // 45: rfs.metapb.Reserve
-	(*CountStep)(nil),       // 46: rfs.metapb.CountStep
-	(*LockSpec)(nil),        // 47: rfs.metapb.LockSpec
-	(*Tag)(nil),             // 48: rfs.metapb.Tag
-	(*Addr)(nil),            // 49: rfs.metapb.Addr
-	(*RegisterNode)(nil),    // 50: rfs.metapb.RegisterNode
-	(*RegisterTarget)(nil),  // 51: rfs.metapb.RegisterTarget
-	(*TargetState)(nil),     // 52: rfs.metapb.TargetState
-	(*TargetSpace)(nil),     // 53: rfs.metapb.TargetSpace
-	(*Space)(nil),           // 54: rfs.metapb.Space
-	(*SlotSynced)(nil),      // 55: rfs.metapb.SlotSynced
-	(*TargetsSynced)(nil),   // 56: rfs.metapb.TargetsSynced
-	(*SlotEpoch)(nil),       // 57: rfs.metapb.SlotEpoch
-	(*CreatePool)(nil),      // 58: rfs.metapb.CreatePool
-	(*DrainTarget)(nil),     // 59: rfs.metapb.DrainTarget
-	(*RemoveTarget)(nil),    // 60: rfs.metapb.RemoveTarget
-	(*RemoveNode)(nil),      // 61: rfs.metapb.RemoveNode
-	(*MoveSlots)(nil),       // 62: rfs.metapb.MoveSlots
-	(*Move)(nil),            // 63: rfs.metapb.Move
-	(*Maintenance)(nil),     // 64: rfs.metapb.Maintenance
-	(*AcceptLoss)(nil),      // 65: rfs.metapb.AcceptLoss
-	(*RebuildWithin)(nil),   // 66: rfs.metapb.RebuildWithin
-	(*RaiseVersion)(nil),    // 67: rfs.metapb.RaiseVersion
-	(*Repair)(nil),          // 68: rfs.metapb.Repair
-	(*Purged)(nil),          // 69: rfs.metapb.Purged
-	(*Cursor)(nil),          // 70: rfs.metapb.Cursor
-	(*TrimSwept)(nil),       // 71: rfs.metapb.TrimSwept
-	(*Recovered)(nil),       // 72: rfs.metapb.Recovered
-	(*Query)(nil),           // 73: rfs.metapb.Query
-	(*Queries)(nil),         // 74: rfs.metapb.Queries
-	(*ListTree)(nil),        // 75: rfs.metapb.ListTree
-	(*ListOwners)(nil),      // 76: rfs.metapb.ListOwners
-	(*Untouched)(nil),       // 77: rfs.metapb.Untouched
-	(*UseRange)(nil),        // 78: rfs.metapb.UseRange
-	(*Range)(nil),           // 79: rfs.metapb.Range
-	(*ListQuotas)(nil),      // 80: rfs.metapb.ListQuotas
-	(*Lookup)(nil),          // 81: rfs.metapb.Lookup
-	(*Claim)(nil),           // 82: rfs.metapb.Claim
-	(*Getattr)(nil),         // 83: rfs.metapb.Getattr
-	(*Readdir)(nil),         // 84: rfs.metapb.Readdir
-	(*Readlink)(nil),        // 85: rfs.metapb.Readlink
-	(*Getxattr)(nil),        // 86: rfs.metapb.Getxattr
-	(*Listxattr)(nil),       // 87: rfs.metapb.Listxattr
-	(*TestLock)(nil),        // 88: rfs.metapb.TestLock
-	(*StatfsQuery)(nil),     // 89: rfs.metapb.StatfsQuery
-	(*GetMap)(nil),          // 90: rfs.metapb.GetMap
-	(*EventDone)(nil),       // 91: rfs.metapb.EventDone
-	(*Openers)(nil),         // 92: rfs.metapb.Openers
-	(*ListSessions)(nil),    // 93: rfs.metapb.ListSessions
-	(*Heartbeat)(nil),       // 94: rfs.metapb.Heartbeat
-	(*TargetReport)(nil),    // 95: rfs.metapb.TargetReport
-	(*ReportTarget)(nil),    // 96: rfs.metapb.ReportTarget
-	(*Response)(nil),        // 97: rfs.metapb.Response
-	(*RangeLease)(nil),      // 98: rfs.metapb.RangeLease
-	(*Quota)(nil),           // 99: rfs.metapb.Quota
-	(*SessionInfo)(nil),     // 100: rfs.metapb.SessionInfo
-	(*Attr)(nil),            // 101: rfs.metapb.Attr
-	(*Layout)(nil),          // 102: rfs.metapb.Layout
-	(*Trim)(nil),            // 103: rfs.metapb.Trim
-	(*OpenResult)(nil),      // 104: rfs.metapb.OpenResult
-	(*DirEntry)(nil),        // 105: rfs.metapb.DirEntry
-	(*Xattrs)(nil),          // 106: rfs.metapb.Xattrs
-	(*Opener)(nil),          // 107: rfs.metapb.Opener
-	(*Statfs)(nil),          // 108: rfs.metapb.Statfs
-	(*MapChunk)(nil),        // 109: rfs.metapb.MapChunk
-	(*HeartbeatReply)(nil),  // 110: rfs.metapb.HeartbeatReply
-	(*EventsRequest)(nil),   // 111: rfs.metapb.EventsRequest
-	(*Event)(nil),           // 112: rfs.metapb.Event
-	(*Recall)(nil),          // 113: rfs.metapb.Recall
-	(*SizeWanted)(nil),      // 114: rfs.metapb.SizeWanted
-	(*RaftBatch)(nil),       // 115: rfs.metapb.RaftBatch
-	(*SnapshotChunk)(nil),   // 116: rfs.metapb.SnapshotChunk
-	(*AdminRequest)(nil),    // 117: rfs.metapb.AdminRequest
-	(*Status)(nil),          // 118: rfs.metapb.Status
-	(*Init)(nil),            // 119: rfs.metapb.Init
-	(*AddMember)(nil),       // 120: rfs.metapb.AddMember
-	(*RemoveMember)(nil),    // 121: rfs.metapb.RemoveMember
-	(*Backup)(nil),          // 122: rfs.metapb.Backup
-	(*Transfer)(nil),        // 123: rfs.metapb.Transfer
-	(*Upgrade)(nil),         // 124: rfs.metapb.Upgrade
-	(*Versions)(nil),        // 125: rfs.metapb.Versions
-	(*Participant)(nil),     // 126: rfs.metapb.Participant
-	(*Member)(nil),          // 127: rfs.metapb.Member
-	(*ReplicaStatus)(nil),   // 128: rfs.metapb.ReplicaStatus
-	(*Borders)(nil),         // 129: rfs.metapb.Borders
-	(*Border)(nil),          // 130: rfs.metapb.Border
-	(*Way)(nil),             // 131: rfs.metapb.Way
-	(*HoldUp)(nil),          // 132: rfs.metapb.HoldUp
-	(*Rebuild)(nil),         // 133: rfs.metapb.Rebuild
-	(*Balance)(nil),         // 134: rfs.metapb.Balance
-	(*Progress)(nil),        // 135: rfs.metapb.Progress
-	(*CreateJob)(nil),       // 136: rfs.metapb.CreateJob
-	(*EndJob)(nil),          // 137: rfs.metapb.EndJob
-	(*ExtendJob)(nil),       // 138: rfs.metapb.ExtendJob
-	(*RemoveFiles)(nil),     // 139: rfs.metapb.RemoveFiles
-	(*RateLimit)(nil),       // 140: rfs.metapb.RateLimit
-	(*SubtreeCommand)(nil),  // 141: rfs.metapb.SubtreeCommand
-	(*AgeRule)(nil),         // 142: rfs.metapb.AgeRule
-	(*Expire)(nil),          // 143: rfs.metapb.Expire
-	(*FreeTrash)(nil),       // 144: rfs.metapb.FreeTrash
-	(*Tick)(nil),            // 145: rfs.metapb.Tick
-	(*Clone)(nil),           // 146: rfs.metapb.Clone
-	(*Unshare)(nil),         // 147: rfs.metapb.Unshare
-	(*EndPause)(nil),        // 148: rfs.metapb.EndPause
-	(*SnapshotsSynced)(nil), // 149: rfs.metapb.SnapshotsSynced
-	(*DropVersions)(nil),    // 150: rfs.metapb.DropVersions
-	(*Publish)(nil),         // 151: rfs.metapb.Publish
-	(*Record)(nil),          // 152: rfs.metapb.Record
-	(*StampHashes)(nil),     // 153: rfs.metapb.StampHashes
-	(*RecordHashes)(nil),    // 154: rfs.metapb.RecordHashes
-	(*SetStock)(nil),        // 155: rfs.metapb.SetStock
-	(*Freed)(nil),           // 156: rfs.metapb.Freed
-	(*NoteDamage)(nil),      // 157: rfs.metapb.NoteDamage
-	(*JudgeDamage)(nil),     // 158: rfs.metapb.JudgeDamage
-	(*Birth)(nil),           // 159: rfs.metapb.Birth
-	(*ListJobs)(nil),        // 160: rfs.metapb.ListJobs
-	(*TopJobs)(nil),         // 161: rfs.metapb.TopJobs
-	(*ListLimits)(nil),      // 162: rfs.metapb.ListLimits
-	(*GetExtents)(nil),      // 163: rfs.metapb.GetExtents
-	(*SubtreeQuery)(nil),    // 164: rfs.metapb.SubtreeQuery
-	(*ListRecords)(nil),     // 165: rfs.metapb.ListRecords
-	(*GetLeaves)(nil),       // 166: rfs.metapb.GetLeaves
-	(*GetStock)(nil),        // 167: rfs.metapb.GetStock
-	(*GetDoubt)(nil),        // 168: rfs.metapb.GetDoubt
-	(*ListDamage)(nil),      // 169: rfs.metapb.ListDamage
-	(*Job)(nil),             // 170: rfs.metapb.Job
-	(*JobLoad)(nil),         // 171: rfs.metapb.JobLoad
-	(*Period)(nil),          // 172: rfs.metapb.Period
-	(*SlowOp)(nil),          // 173: rfs.metapb.SlowOp
-	(*SubtreeReply)(nil),    // 174: rfs.metapb.SubtreeReply
-	(*Extents)(nil),         // 175: rfs.metapb.Extents
-	(*Stock)(nil),           // 176: rfs.metapb.Stock
-	(*Damage)(nil),          // 177: rfs.metapb.Damage
-	(*Shared)(nil),          // 178: rfs.metapb.Shared
-	(*OpCount)(nil),         // 179: rfs.metapb.OpCount
-	(*Flow)(nil),            // 180: rfs.metapb.Flow
-	(*ListSlowOps)(nil),     // 181: rfs.metapb.ListSlowOps
-	(*Census)(nil),          // 182: rfs.metapb.Census
+	(*Adopt)(nil),           // 39: rfs.metapb.Adopt
+	(*Settle)(nil),          // 40: rfs.metapb.Settle
+	(*SetLayout)(nil),       // 41: rfs.metapb.SetLayout
+	(*Delegate)(nil),        // 42: rfs.metapb.Delegate
+	(*Batch)(nil),           // 43: rfs.metapb.Batch
+	(*SetQuota)(nil),        // 44: rfs.metapb.SetQuota
+	(*Amount)(nil),          // 45: rfs.metapb.Amount
+	(*Reserve)(nil),         // 46: rfs.metapb.Reserve
+	(*CountStep)(nil),       // 47: rfs.metapb.CountStep
+	(*LockSpec)(nil),        // 48: rfs.metapb.LockSpec
+	(*Tag)(nil),             // 49: rfs.metapb.Tag
+	(*Addr)(nil),            // 50: rfs.metapb.Addr
+	(*RegisterNode)(nil),    // 51: rfs.metapb.RegisterNode
+	(*RegisterTarget)(nil),  // 52: rfs.metapb.RegisterTarget
+	(*TargetState)(nil),     // 53: rfs.metapb.TargetState
+	(*TargetSpace)(nil),     // 54: rfs.metapb.TargetSpace
+	(*Space)(nil),           // 55: rfs.metapb.Space
+	(*SlotSynced)(nil),      // 56: rfs.metapb.SlotSynced
+	(*TargetsSynced)(nil),   // 57: rfs.metapb.TargetsSynced
+	(*SlotEpoch)(nil),       // 58: rfs.metapb.SlotEpoch
+	(*CreatePool)(nil),      // 59: rfs.metapb.CreatePool
+	(*DrainTarget)(nil),     // 60: rfs.metapb.DrainTarget
+	(*RemoveTarget)(nil),    // 61: rfs.metapb.RemoveTarget
+	(*RemoveNode)(nil),      // 62: rfs.metapb.RemoveNode
+	(*MoveSlots)(nil),       // 63: rfs.metapb.MoveSlots
+	(*Move)(nil),            // 64: rfs.metapb.Move
+	(*Maintenance)(nil),     // 65: rfs.metapb.Maintenance
+	(*AcceptLoss)(nil),      // 66: rfs.metapb.AcceptLoss
+	(*RebuildWithin)(nil),   // 67: rfs.metapb.RebuildWithin
+	(*RaiseVersion)(nil),    // 68: rfs.metapb.RaiseVersion
+	(*Repair)(nil),          // 69: rfs.metapb.Repair
+	(*Purged)(nil),          // 70: rfs.metapb.Purged
+	(*Cursor)(nil),          // 71: rfs.metapb.Cursor
+	(*TrimSwept)(nil),       // 72: rfs.metapb.TrimSwept
+	(*Recovered)(nil),       // 73: rfs.metapb.Recovered
+	(*Query)(nil),           // 74: rfs.metapb.Query
+	(*Queries)(nil),         // 75: rfs.metapb.Queries
+	(*ListTree)(nil),        // 76: rfs.metapb.ListTree
+	(*ListOwners)(nil),      // 77: rfs.metapb.ListOwners
+	(*Untouched)(nil),       // 78: rfs.metapb.Untouched
+	(*UseRange)(nil),        // 79: rfs.metapb.UseRange
+	(*Range)(nil),           // 80: rfs.metapb.Range
+	(*ListQuotas)(nil),      // 81: rfs.metapb.ListQuotas
+	(*Lookup)(nil),          // 82: rfs.metapb.Lookup
+	(*Claim)(nil),           // 83: rfs.metapb.Claim
+	(*Getattr)(nil),         // 84: rfs.metapb.Getattr
+	(*Readdir)(nil),         // 85: rfs.metapb.Readdir
+	(*Readlink)(nil),        // 86: rfs.metapb.Readlink
+	(*Getxattr)(nil),        // 87: rfs.metapb.Getxattr
+	(*Listxattr)(nil),       // 88: rfs.metapb.Listxattr
+	(*TestLock)(nil),        // 89: rfs.metapb.TestLock
+	(*StatfsQuery)(nil),     // 90: rfs.metapb.StatfsQuery
+	(*GetMap)(nil),          // 91: rfs.metapb.GetMap
+	(*EventDone)(nil),       // 92: rfs.metapb.EventDone
+	(*Openers)(nil),         // 93: rfs.metapb.Openers
+	(*ListSessions)(nil),    // 94: rfs.metapb.ListSessions
+	(*Heartbeat)(nil),       // 95: rfs.metapb.Heartbeat
+	(*TargetReport)(nil),    // 96: rfs.metapb.TargetReport
+	(*ReportTarget)(nil),    // 97: rfs.metapb.ReportTarget
+	(*Response)(nil),        // 98: rfs.metapb.Response
+	(*RangeLease)(nil),      // 99: rfs.metapb.RangeLease
+	(*Quota)(nil),           // 100: rfs.metapb.Quota
+	(*SessionInfo)(nil),     // 101: rfs.metapb.SessionInfo
+	(*Attr)(nil),            // 102: rfs.metapb.Attr
+	(*Layout)(nil),          // 103: rfs.metapb.Layout
+	(*Trim)(nil),            // 104: rfs.metapb.Trim
+	(*OpenResult)(nil),      // 105: rfs.metapb.OpenResult
+	(*DirEntry)(nil),        // 106: rfs.metapb.DirEntry
+	(*Xattrs)(nil),          // 107: rfs.metapb.Xattrs
+	(*Opener)(nil),          // 108: rfs.metapb.Opener
+	(*Statfs)(nil),          // 109: rfs.metapb.Statfs
+	(*MapChunk)(nil),        // 110: rfs.metapb.MapChunk
+	(*HeartbeatReply)(nil),  // 111: rfs.metapb.HeartbeatReply
+	(*EventsRequest)(nil),   // 112: rfs.metapb.EventsRequest
+	(*Event)(nil),           // 113: rfs.metapb.Event
+	(*Recall)(nil),          // 114: rfs.metapb.Recall
+	(*SizeWanted)(nil),      // 115: rfs.metapb.SizeWanted
+	(*RaftBatch)(nil),       // 116: rfs.metapb.RaftBatch
+	(*SnapshotChunk)(nil),   // 117: rfs.metapb.SnapshotChunk
+	(*AdminRequest)(nil),    // 118: rfs.metapb.AdminRequest
+	(*Status)(nil),          // 119: rfs.metapb.Status
+	(*Init)(nil),            // 120: rfs.metapb.Init
+	(*AddMember)(nil),       // 121: rfs.metapb.AddMember
+	(*RemoveMember)(nil),    // 122: rfs.metapb.RemoveMember
+	(*Backup)(nil),          // 123: rfs.metapb.Backup
+	(*Transfer)(nil),        // 124: rfs.metapb.Transfer
+	(*Upgrade)(nil),         // 125: rfs.metapb.Upgrade
+	(*Versions)(nil),        // 126: rfs.metapb.Versions
+	(*Participant)(nil),     // 127: rfs.metapb.Participant
+	(*Member)(nil),          // 128: rfs.metapb.Member
+	(*ReplicaStatus)(nil),   // 129: rfs.metapb.ReplicaStatus
+	(*Borders)(nil),         // 130: rfs.metapb.Borders
+	(*Border)(nil),          // 131: rfs.metapb.Border
+	(*Way)(nil),             // 132: rfs.metapb.Way
+	(*HoldUp)(nil),          // 133: rfs.metapb.HoldUp
+	(*Rebuild)(nil),         // 134: rfs.metapb.Rebuild
+	(*Balance)(nil),         // 135: rfs.metapb.Balance
+	(*Progress)(nil),        // 136: rfs.metapb.Progress
+	(*CreateJob)(nil),       // 137: rfs.metapb.CreateJob
+	(*EndJob)(nil),          // 138: rfs.metapb.EndJob
+	(*ExtendJob)(nil),       // 139: rfs.metapb.ExtendJob
+	(*RemoveFiles)(nil),     // 140: rfs.metapb.RemoveFiles
+	(*RateLimit)(nil),       // 141: rfs.metapb.RateLimit
+	(*SubtreeCommand)(nil),  // 142: rfs.metapb.SubtreeCommand
+	(*AgeRule)(nil),         // 143: rfs.metapb.AgeRule
+	(*Expire)(nil),          // 144: rfs.metapb.Expire
+	(*FreeTrash)(nil),       // 145: rfs.metapb.FreeTrash
+	(*Tick)(nil),            // 146: rfs.metapb.Tick
+	(*Clone)(nil),           // 147: rfs.metapb.Clone
+	(*Unshare)(nil),         // 148: rfs.metapb.Unshare
+	(*EndPause)(nil),        // 149: rfs.metapb.EndPause
+	(*SnapshotsSynced)(nil), // 150: rfs.metapb.SnapshotsSynced
+	(*DropVersions)(nil),    // 151: rfs.metapb.DropVersions
+	(*Publish)(nil),         // 152: rfs.metapb.Publish
+	(*Record)(nil),          // 153: rfs.metapb.Record
+	(*StampHashes)(nil),     // 154: rfs.metapb.StampHashes
+	(*RecordHashes)(nil),    // 155: rfs.metapb.RecordHashes
+	(*SetStock)(nil),        // 156: rfs.metapb.SetStock
+	(*Freed)(nil),           // 157: rfs.metapb.Freed
+	(*NoteDamage)(nil),      // 158: rfs.metapb.NoteDamage
+	(*JudgeDamage)(nil),     // 159: rfs.metapb.JudgeDamage
+	(*Birth)(nil),           // 160: rfs.metapb.Birth
+	(*ListJobs)(nil),        // 161: rfs.metapb.ListJobs
+	(*TopJobs)(nil),         // 162: rfs.metapb.TopJobs
+	(*ListLimits)(nil),      // 163: rfs.metapb.ListLimits
+	(*GetExtents)(nil),      // 164: rfs.metapb.GetExtents
+	(*SubtreeQuery)(nil),    // 165: rfs.metapb.SubtreeQuery
+	(*ListRecords)(nil),     // 166: rfs.metapb.ListRecords
+	(*GetLeaves)(nil),       // 167: rfs.metapb.GetLeaves
+	(*GetStock)(nil),        // 168: rfs.metapb.GetStock
+	(*GetDoubt)(nil),        // 169: rfs.metapb.GetDoubt
+	(*ListDamage)(nil),      // 170: rfs.metapb.ListDamage
+	(*Job)(nil),             // 171: rfs.metapb.Job
+	(*JobLoad)(nil),         // 172: rfs.metapb.JobLoad
+	(*Period)(nil),          // 173: rfs.metapb.Period
+	(*SlowOp)(nil),          // 174: rfs.metapb.SlowOp
+	(*SubtreeReply)(nil),    // 175: rfs.metapb.SubtreeReply
+	(*Extents)(nil),         // 176: rfs.metapb.Extents
+	(*Stock)(nil),           // 177: rfs.metapb.Stock
+	(*Damage)(nil),          // 178: rfs.metapb.Damage
+	(*Shared)(nil),          // 179: rfs.metapb.Shared
+	(*OpCount)(nil),         // 180: rfs.metapb.OpCount
+	(*Flow)(nil),            // 181: rfs.metapb.Flow
+	(*ListSlowOps)(nil),     // 182: rfs.metapb.ListSlowOps
+	(*Census)(nil),          // 183: rfs.metapb.Census
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
-	73,  // 1: rfs.metapb.Request.query:type_name -> rfs.metapb.Query
+	74,  // 1: rfs.metapb.Request.query:type_name -> rfs.metapb.Query
 	1,   // 2: rfs.metapb.Request.wait:type_name -> rfs.metapb.LockWait
 	6,   // 3: rfs.metapb.Command.cleared:type_name -> rfs.metapb.Cleared
 	9,   // 4: rfs.metapb.Command.open_session:type_name -> rfs.metapb.OpenSession
@@ -13357,209 +13450,211 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	35,  // 18: rfs.metapb.Command.removexattr:type_name -> rfs.metapb.Removexattr
 	36,  // 19: rfs.metapb.Command.recall_done:type_name -> rfs.metapb.RecallDone
 	38,  // 20: rfs.metapb.Command.lock:type_name -> rfs.metapb.Lock
-	39,  // 21: rfs.metapb.Command.settle:type_name -> rfs.metapb.Settle
-	40,  // 22: rfs.metapb.Command.set_layout:type_name -> rfs.metapb.SetLayout
-	41,  // 23: rfs.metapb.Command.delegate:type_name -> rfs.metapb.Delegate
-	42,  // 24: rfs.metapb.Command.batch:type_name -> rfs.metapb.Batch
-	43,  // 25: rfs.metapb.Command.set_quota:type_name -> rfs.metapb.SetQuota
-	45,  // 26: rfs.metapb.Command.reserve:type_name -> rfs.metapb.Reserve
-	50,  // 27: rfs.metapb.Command.register_node:type_name -> rfs.metapb.RegisterNode
-	51,  // 28: rfs.metapb.Command.register_target:type_name -> rfs.metapb.RegisterTarget
-	52,  // 29: rfs.metapb.Command.target_state:type_name -> rfs.metapb.TargetState
-	53,  // 30: rfs.metapb.Command.target_space:type_name -> rfs.metapb.TargetSpace
-	55,  // 31: rfs.metapb.Command.slot_synced:type_name -> rfs.metapb.SlotSynced
-	58,  // 32: rfs.metapb.Command.create_pool:type_name -> rfs.metapb.CreatePool
-	59,  // 33: rfs.metapb.Command.drain_target:type_name -> rfs.metapb.DrainTarget
-	60,  // 34: rfs.metapb.Command.remove_target:type_name -> rfs.metapb.RemoveTarget
-	61,  // 35: rfs.metapb.Command.remove_node:type_name -> rfs.metapb.RemoveNode
-	67,  // 36: rfs.metapb.Command.raise_version:type_name -> rfs.metapb.RaiseVersion
-	62,  // 37: rfs.metapb.Command.move_slots:type_name -> rfs.metapb.MoveSlots
-	64,  // 38: rfs.metapb.Command.maintenance:type_name -> rfs.metapb.Maintenance
-	56,  // 39: rfs.metapb.Command.targets_synced:type_name -> rfs.metapb.TargetsSynced
-	68,  // 40: rfs.metapb.Command.repair:type_name -> rfs.metapb.Repair
-	66,  // 41: rfs.metapb.Command.rebuild_within:type_name -> rfs.metapb.RebuildWithin
-	65,  // 42: rfs.metapb.Command.accept_loss:type_name -> rfs.metapb.AcceptLoss
-	69,  // 43: rfs.metapb.Command.purged:type_name -> rfs.metapb.Purged
-	71,  // 44: rfs.metapb.Command.trim_swept:type_name -> rfs.metapb.TrimSwept
-	72,  // 45: rfs.metapb.Command.recovered:type_name -> rfs.metapb.Recovered
+	40,  // 21: rfs.metapb.Command.settle:type_name -> rfs.metapb.Settle
+	41,  // 22: rfs.metapb.Command.set_layout:type_name -> rfs.metapb.SetLayout
+	42,  // 23: rfs.metapb.Command.delegate:type_name -> rfs.metapb.Delegate
+	43,  // 24: rfs.metapb.Command.batch:type_name -> rfs.metapb.Batch
+	44,  // 25: rfs.metapb.Command.set_quota:type_name -> rfs.metapb.SetQuota
+	46,  // 26: rfs.metapb.Command.reserve:type_name -> rfs.metapb.Reserve
+	51,  // 27: rfs.metapb.Command.register_node:type_name -> rfs.metapb.RegisterNode
+	52,  // 28: rfs.metapb.Command.register_target:type_name -> rfs.metapb.RegisterTarget
+	53,  // 29: rfs.metapb.Command.target_state:type_name -> rfs.metapb.TargetState
+	54,  // 30: rfs.metapb.Command.target_space:type_name -> rfs.metapb.TargetSpace
+	56,  // 31: rfs.metapb.Command.slot_synced:type_name -> rfs.metapb.SlotSynced
+	59,  // 32: rfs.metapb.Command.create_pool:type_name -> rfs.metapb.CreatePool
+	60,  // 33: rfs.metapb.Command.drain_target:type_name -> rfs.metapb.DrainTarget
+	61,  // 34: rfs.metapb.Command.remove_target:type_name -> rfs.metapb.RemoveTarget
+	62,  // 35: rfs.metapb.Command.remove_node:type_name -> rfs.metapb.RemoveNode
+	68,  // 36: rfs.metapb.Command.raise_version:type_name -> rfs.metapb.RaiseVersion
+	63,  // 37: rfs.metapb.Command.move_slots:type_name -> rfs.metapb.MoveSlots
+	65,  // 38: rfs.metapb.Command.maintenance:type_name -> rfs.metapb.Maintenance
+	57,  // 39: rfs.metapb.Command.targets_synced:type_name -> rfs.metapb.TargetsSynced
+	69,  // 40: rfs.metapb.Command.repair:type_name -> rfs.metapb.Repair
+	67,  // 41: rfs.metapb.Command.rebuild_within:type_name -> rfs.metapb.RebuildWithin
+	66,  // 42: rfs.metapb.Command.accept_loss:type_name -> rfs.metapb.AcceptLoss
+	70,  // 43: rfs.metapb.Command.purged:type_name -> rfs.metapb.Purged
+	72,  // 44: rfs.metapb.Command.trim_swept:type_name -> rfs.metapb.TrimSwept
+	73,  // 45: rfs.metapb.Command.recovered:type_name -> rfs.metapb.Recovered
 	7,   // 46: rfs.metapb.Command.reset_clock:type_name -> rfs.metapb.ResetClock
-	46,  // 47: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
+	47,  // 47: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
 	29,  // 48: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
-	136, // 49: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
-	137, // 50: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
-	138, // 51: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
-	139, // 52: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
-	140, // 53: rfs.metapb.Command.set_limit:type_name -> rfs.metapb.RateLimit
-	141, // 54: rfs.metapb.Command.subtree:type_name -> rfs.metapb.SubtreeCommand
-	142, // 55: rfs.metapb.Command.age_rule:type_name -> rfs.metapb.AgeRule
-	143, // 56: rfs.metapb.Command.expire:type_name -> rfs.metapb.Expire
-	144, // 57: rfs.metapb.Command.free_trash:type_name -> rfs.metapb.FreeTrash
-	145, // 58: rfs.metapb.Command.tick:type_name -> rfs.metapb.Tick
+	137, // 49: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
+	138, // 50: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
+	139, // 51: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
+	140, // 52: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
+	141, // 53: rfs.metapb.Command.set_limit:type_name -> rfs.metapb.RateLimit
+	142, // 54: rfs.metapb.Command.subtree:type_name -> rfs.metapb.SubtreeCommand
+	143, // 55: rfs.metapb.Command.age_rule:type_name -> rfs.metapb.AgeRule
+	144, // 56: rfs.metapb.Command.expire:type_name -> rfs.metapb.Expire
+	145, // 57: rfs.metapb.Command.free_trash:type_name -> rfs.metapb.FreeTrash
+	146, // 58: rfs.metapb.Command.tick:type_name -> rfs.metapb.Tick
 	8,   // 59: rfs.metapb.Command.note_names:type_name -> rfs.metapb.NoteNames
-	146, // 60: rfs.metapb.Command.clone:type_name -> rfs.metapb.Clone
-	147, // 61: rfs.metapb.Command.unshare:type_name -> rfs.metapb.Unshare
-	148, // 62: rfs.metapb.Command.end_pause:type_name -> rfs.metapb.EndPause
-	149, // 63: rfs.metapb.Command.snapshots_synced:type_name -> rfs.metapb.SnapshotsSynced
-	150, // 64: rfs.metapb.Command.drop_versions:type_name -> rfs.metapb.DropVersions
-	151, // 65: rfs.metapb.Command.publish:type_name -> rfs.metapb.Publish
-	152, // 66: rfs.metapb.Command.record:type_name -> rfs.metapb.Record
-	153, // 67: rfs.metapb.Command.stamp_hashes:type_name -> rfs.metapb.StampHashes
-	154, // 68: rfs.metapb.Command.record_hashes:type_name -> rfs.metapb.RecordHashes
-	155, // 69: rfs.metapb.Command.set_stock:type_name -> rfs.metapb.SetStock
-	156, // 70: rfs.metapb.Command.freed:type_name -> rfs.metapb.Freed
-	23,  // 71: rfs.metapb.Command.note_loss:type_name -> rfs.metapb.NoteLoss
-	25,  // 72: rfs.metapb.Command.flushed:type_name -> rfs.metapb.Flushed
-	157, // 73: rfs.metapb.Command.note_damage:type_name -> rfs.metapb.NoteDamage
-	158, // 74: rfs.metapb.Command.judge_damage:type_name -> rfs.metapb.JudgeDamage
-	3,   // 75: rfs.metapb.Command.group:type_name -> rfs.metapb.GroupCommand
-	12,  // 76: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
-	21,  // 77: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
-	2,   // 78: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
-	12,  // 79: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
-	159, // 80: rfs.metapb.Mknod.birth:type_name -> rfs.metapb.Birth
-	13,  // 81: rfs.metapb.Rename.whiteout:type_name -> rfs.metapb.Mknod
-	48,  // 82: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
-	21,  // 83: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
-	20,  // 84: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
-	21,  // 85: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
-	31,  // 86: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
-	27,  // 87: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
-	26,  // 88: rfs.metapb.Flushed.probed:type_name -> rfs.metapb.Probed
-	30,  // 89: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
-	48,  // 90: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
-	37,  // 91: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
-	47,  // 92: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
-	47,  // 93: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
-	2,   // 94: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
-	44,  // 95: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
-	44,  // 96: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
-	49,  // 97: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
-	54,  // 98: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
-	57,  // 99: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
-	55,  // 100: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
-	63,  // 101: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
-	102, // 102: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
-	70,  // 103: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
-	48,  // 104: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
-	81,  // 105: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
-	83,  // 106: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
-	84,  // 107: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
-	85,  // 108: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
-	86,  // 109: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
-	87,  // 110: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
-	88,  // 111: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
-	89,  // 112: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
-	90,  // 113: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
-	91,  // 114: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
-	94,  // 115: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
-	96,  // 116: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
-	92,  // 117: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
-	93,  // 118: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
-	80,  // 119: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	160, // 120: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	161, // 121: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	162, // 122: rfs.metapb.Query.list_limits:type_name -> rfs.metapb.ListLimits
-	78,  // 123: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
-	77,  // 124: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
-	76,  // 125: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
-	74,  // 126: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
-	75,  // 127: rfs.metapb.Query.list_tree:type_name -> rfs.metapb.ListTree
-	163, // 128: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
-	164, // 129: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
-	165, // 130: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
-	166, // 131: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
-	167, // 132: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
-	4,   // 133: rfs.metapb.Query.group:type_name -> rfs.metapb.GroupQuery
-	5,   // 134: rfs.metapb.Query.get_groups:type_name -> rfs.metapb.GetGroups
-	22,  // 135: rfs.metapb.Query.get_loss:type_name -> rfs.metapb.GetLoss
-	168, // 136: rfs.metapb.Query.get_doubt:type_name -> rfs.metapb.GetDoubt
-	169, // 137: rfs.metapb.Query.list_damage:type_name -> rfs.metapb.ListDamage
-	73,  // 138: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
-	79,  // 139: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
-	79,  // 140: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
-	82,  // 141: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
-	47,  // 142: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
-	95,  // 143: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	140, // 144: rfs.metapb.Response.limits:type_name -> rfs.metapb.RateLimit
-	101, // 145: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
-	104, // 146: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
-	105, // 147: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
-	47,  // 148: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
-	108, // 149: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
-	109, // 150: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
-	110, // 151: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
-	49,  // 152: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
-	107, // 153: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
-	112, // 154: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
-	128, // 155: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
-	101, // 156: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
-	97,  // 157: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
-	125, // 158: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
-	100, // 159: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
-	99,  // 160: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
-	44,  // 161: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	170, // 162: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	171, // 163: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	172, // 164: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
-	173, // 165: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
-	37,  // 166: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	98,  // 167: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	174, // 168: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
-	175, // 169: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
-	152, // 170: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
-	106, // 171: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
-	176, // 172: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
-	24,  // 173: rfs.metapb.Response.loss:type_name -> rfs.metapb.Loss
-	177, // 174: rfs.metapb.Response.damage:type_name -> rfs.metapb.Damage
-	79,  // 175: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	44,  // 176: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	44,  // 177: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	102, // 178: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	103, // 179: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	31,  // 180: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	28,  // 181: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	178, // 182: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
-	48,  // 183: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	101, // 184: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	106, // 185: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	179, // 186: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	173, // 187: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
-	180, // 188: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
-	113, // 189: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	114, // 190: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	79,  // 191: rfs.metapb.SizeWanted.pages:type_name -> rfs.metapb.Range
-	49,  // 192: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	49,  // 193: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	118, // 194: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	119, // 195: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	120, // 196: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	121, // 197: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	123, // 198: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	122, // 199: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	124, // 200: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	181, // 201: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
-	127, // 202: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	49,  // 203: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	126, // 204: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	49,  // 205: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	127, // 206: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	135, // 207: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	95,  // 208: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	133, // 209: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	134, // 210: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	132, // 211: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	170, // 212: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	99,  // 213: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	131, // 214: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
-	49,  // 215: rfs.metapb.ReplicaStatus.addr:type_name -> rfs.metapb.Addr
-	129, // 216: rfs.metapb.ReplicaStatus.borders:type_name -> rfs.metapb.Borders
-	182, // 217: rfs.metapb.ReplicaStatus.census:type_name -> rfs.metapb.Census
-	130, // 218: rfs.metapb.Borders.named:type_name -> rfs.metapb.Border
-	219, // [219:219] is the sub-list for method output_type
-	219, // [219:219] is the sub-list for method input_type
-	219, // [219:219] is the sub-list for extension type_name
-	219, // [219:219] is the sub-list for extension extendee
-	0,   // [0:219] is the sub-list for field type_name
+	147, // 60: rfs.metapb.Command.clone:type_name -> rfs.metapb.Clone
+	148, // 61: rfs.metapb.Command.unshare:type_name -> rfs.metapb.Unshare
+	149, // 62: rfs.metapb.Command.end_pause:type_name -> rfs.metapb.EndPause
+	150, // 63: rfs.metapb.Command.snapshots_synced:type_name -> rfs.metapb.SnapshotsSynced
+	151, // 64: rfs.metapb.Command.drop_versions:type_name -> rfs.metapb.DropVersions
+	152, // 65: rfs.metapb.Command.publish:type_name -> rfs.metapb.Publish
+	153, // 66: rfs.metapb.Command.record:type_name -> rfs.metapb.Record
+	154, // 67: rfs.metapb.Command.stamp_hashes:type_name -> rfs.metapb.StampHashes
+	155, // 68: rfs.metapb.Command.record_hashes:type_name -> rfs.metapb.RecordHashes
+	156, // 69: rfs.metapb.Command.set_stock:type_name -> rfs.metapb.SetStock
+	157, // 70: rfs.metapb.Command.freed:type_name -> rfs.metapb.Freed
+	39,  // 71: rfs.metapb.Command.adopt:type_name -> rfs.metapb.Adopt
+	23,  // 72: rfs.metapb.Command.note_loss:type_name -> rfs.metapb.NoteLoss
+	25,  // 73: rfs.metapb.Command.flushed:type_name -> rfs.metapb.Flushed
+	158, // 74: rfs.metapb.Command.note_damage:type_name -> rfs.metapb.NoteDamage
+	159, // 75: rfs.metapb.Command.judge_damage:type_name -> rfs.metapb.JudgeDamage
+	3,   // 76: rfs.metapb.Command.group:type_name -> rfs.metapb.GroupCommand
+	12,  // 77: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
+	21,  // 78: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
+	2,   // 79: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
+	12,  // 80: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
+	160, // 81: rfs.metapb.Mknod.birth:type_name -> rfs.metapb.Birth
+	13,  // 82: rfs.metapb.Rename.whiteout:type_name -> rfs.metapb.Mknod
+	49,  // 83: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
+	21,  // 84: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
+	20,  // 85: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
+	21,  // 86: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
+	31,  // 87: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
+	27,  // 88: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
+	26,  // 89: rfs.metapb.Flushed.probed:type_name -> rfs.metapb.Probed
+	30,  // 90: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
+	49,  // 91: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
+	37,  // 92: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
+	48,  // 93: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
+	48,  // 94: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
+	48,  // 95: rfs.metapb.Adopt.locks:type_name -> rfs.metapb.LockSpec
+	2,   // 96: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
+	45,  // 97: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
+	45,  // 98: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
+	50,  // 99: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
+	55,  // 100: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
+	58,  // 101: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
+	56,  // 102: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
+	64,  // 103: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
+	103, // 104: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
+	71,  // 105: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
+	49,  // 106: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
+	82,  // 107: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
+	84,  // 108: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
+	85,  // 109: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
+	86,  // 110: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
+	87,  // 111: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
+	88,  // 112: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
+	89,  // 113: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
+	90,  // 114: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
+	91,  // 115: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
+	92,  // 116: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
+	95,  // 117: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
+	97,  // 118: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
+	93,  // 119: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
+	94,  // 120: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
+	81,  // 121: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
+	161, // 122: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	162, // 123: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	163, // 124: rfs.metapb.Query.list_limits:type_name -> rfs.metapb.ListLimits
+	79,  // 125: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
+	78,  // 126: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
+	77,  // 127: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
+	75,  // 128: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
+	76,  // 129: rfs.metapb.Query.list_tree:type_name -> rfs.metapb.ListTree
+	164, // 130: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
+	165, // 131: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
+	166, // 132: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
+	167, // 133: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
+	168, // 134: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
+	4,   // 135: rfs.metapb.Query.group:type_name -> rfs.metapb.GroupQuery
+	5,   // 136: rfs.metapb.Query.get_groups:type_name -> rfs.metapb.GetGroups
+	22,  // 137: rfs.metapb.Query.get_loss:type_name -> rfs.metapb.GetLoss
+	169, // 138: rfs.metapb.Query.get_doubt:type_name -> rfs.metapb.GetDoubt
+	170, // 139: rfs.metapb.Query.list_damage:type_name -> rfs.metapb.ListDamage
+	74,  // 140: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
+	80,  // 141: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
+	80,  // 142: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
+	83,  // 143: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
+	48,  // 144: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
+	96,  // 145: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
+	141, // 146: rfs.metapb.Response.limits:type_name -> rfs.metapb.RateLimit
+	102, // 147: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
+	105, // 148: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
+	106, // 149: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
+	48,  // 150: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
+	109, // 151: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
+	110, // 152: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
+	111, // 153: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
+	50,  // 154: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
+	108, // 155: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
+	113, // 156: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
+	129, // 157: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
+	102, // 158: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
+	98,  // 159: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
+	126, // 160: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
+	101, // 161: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
+	100, // 162: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
+	45,  // 163: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
+	171, // 164: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	172, // 165: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	173, // 166: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
+	174, // 167: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
+	37,  // 168: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	99,  // 169: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	175, // 170: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
+	176, // 171: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
+	153, // 172: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
+	107, // 173: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
+	177, // 174: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
+	24,  // 175: rfs.metapb.Response.loss:type_name -> rfs.metapb.Loss
+	178, // 176: rfs.metapb.Response.damage:type_name -> rfs.metapb.Damage
+	80,  // 177: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	45,  // 178: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	45,  // 179: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	103, // 180: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	104, // 181: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	31,  // 182: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	28,  // 183: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	179, // 184: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
+	49,  // 185: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	102, // 186: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	107, // 187: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	180, // 188: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	174, // 189: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
+	181, // 190: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
+	114, // 191: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	115, // 192: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	80,  // 193: rfs.metapb.SizeWanted.pages:type_name -> rfs.metapb.Range
+	50,  // 194: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	50,  // 195: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	119, // 196: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	120, // 197: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	121, // 198: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	122, // 199: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	124, // 200: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	123, // 201: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	125, // 202: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	182, // 203: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
+	128, // 204: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	50,  // 205: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	127, // 206: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	50,  // 207: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	128, // 208: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	136, // 209: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	96,  // 210: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	134, // 211: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	135, // 212: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	133, // 213: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	171, // 214: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	100, // 215: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	132, // 216: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
+	50,  // 217: rfs.metapb.ReplicaStatus.addr:type_name -> rfs.metapb.Addr
+	130, // 218: rfs.metapb.ReplicaStatus.borders:type_name -> rfs.metapb.Borders
+	183, // 219: rfs.metapb.ReplicaStatus.census:type_name -> rfs.metapb.Census
+	131, // 220: rfs.metapb.Borders.named:type_name -> rfs.metapb.Border
+	221, // [221:221] is the sub-list for method output_type
+	221, // [221:221] is the sub-list for method input_type
+	221, // [221:221] is the sub-list for extension type_name
+	221, // [221:221] is the sub-list for extension extendee
+	0,   // [0:221] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -13648,6 +13743,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Command_RecordHashes)(nil),
 		(*Command_SetStock)(nil),
 		(*Command_Freed)(nil),
+		(*Command_Adopt)(nil),
 		(*Command_NoteLoss)(nil),
 		(*Command_Flushed)(nil),
 		(*Command_NoteDamage)(nil),
@@ -13657,7 +13753,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 	file_raftmeta_metapb_meta_proto_msgTypes[11].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[17].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[21].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[73].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[74].OneofWrappers = []any{
 		(*Query_Lookup)(nil),
 		(*Query_Getattr)(nil),
 		(*Query_Readdir)(nil),
@@ -13692,12 +13788,12 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Query_GetDoubt)(nil),
 		(*Query_ListDamage)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[108].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[112].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[109].OneofWrappers = []any{}
+	file_raftmeta_metapb_meta_proto_msgTypes[113].OneofWrappers = []any{
 		(*Event_Recall)(nil),
 		(*Event_SizeWanted)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[117].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[118].OneofWrappers = []any{
 		(*AdminRequest_Status)(nil),
 		(*AdminRequest_Init)(nil),
 		(*AdminRequest_AddMember)(nil),
@@ -13713,7 +13809,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_meta_proto_rawDesc), len(file_raftmeta_metapb_meta_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   136,
+			NumMessages:   137,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

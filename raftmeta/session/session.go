@@ -201,7 +201,7 @@ func (c *Client) poll(s *session) {
 		err := c.service.Do(ctx, wire.OpEvents, req, rep, 0)
 		switch {
 		case errors.Is(err, rfs.ErrSessionLost):
-			if rep.GetEvicted() || !isFirst && c.groups.first.wasEvicted(s) {
+			if rep.GetEvicted() || !isFirst && c.groups.first.wasEvicted(ctx, s.id) {
 				err = fmt.Errorf("%w: %w", err, attr.ErrEvicted)
 			}
 			c.service.EndLease(s.id)
@@ -242,11 +242,11 @@ func (c *Client) poll(s *session) {
 }
 
 // wasEvicted asks the first group, since only that knows why a session has ended.
-func (c *Client) wasEvicted(s *session) bool {
-	ctx, cancel := context.WithTimeout(s.ctx, remote.FirstAttempt)
+func (c *Client) wasEvicted(ctx context.Context, id rfs.SessionID) bool {
+	ctx, cancel := context.WithTimeout(ctx, remote.FirstAttempt)
 	defer cancel()
 	rep := new(metapb.Response)
-	req := &metapb.EventsRequest{Cluster: c.clusterBytes(), Session: uint32(s.id), Version: uint32(placement.Newest)}
+	req := &metapb.EventsRequest{Cluster: c.clusterBytes(), Session: uint32(id), Version: uint32(placement.Newest)}
 	return c.service.Do(ctx, wire.OpEvents, req, rep, 0) != nil && rep.GetEvicted()
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"rfs"
 	"rfs/internal/base/parallel"
@@ -52,4 +53,47 @@ func (c *Client) EndSuccessor(ctx context.Context, id rfs.SessionID, nonce uint6
 	// A further group refuses a session that has not joined it, and else hears of the end from the first one.
 	_ = parallel.Each(c.groups.others(), route.MaxGroups, func(g *Client) error { _ = end(g); return nil })
 	return failed(end(c), "end session %d", id)
+}
+
+// IsReported reports whether Settle would succeed at once.
+func (c *Client) IsReported(ino rfs.InodeID) bool { return c.For(ino).backlog.IsReported(ino) }
+
+// Adopt keeps a file of dead sessions until Disown, and reports whether it has also got their locks.
+// It must precede all other requests for the file.
+func (c *Client) Adopt(ctx context.Context, ino rfs.InodeID, held []attr.LockSpec, dead []rfs.SessionID) (locked bool, err error) {
+	if attr.IsSnapshot(ino) || !c.service.Has(placement.Version9) {
+		return attr.IsSnapshot(ino), rfs.ErrUnsupported
+	}
+	op := &metapb.Adopt{Inode: uint64(ino)}
+	for _, id := range dead {
+		op.Dead = append(op.Dead, uint32(id))
+	}
+	for _, spec := range held {
+		op.Locks = append(op.Locks, attr.LockToPB(spec))
+	}
+	var rep *metapb.Response
+	if c, err = c.in(ctx, ino); err == nil {
+		rep, err = c.service.Command(ctx, &metapb.Command{Session: uint32(c.Session()), Op: &metapb.Command_Adopt{Adopt: op}})
+	}
+	return rep.GetUntouched() != 0, inode("adopt", ino, err)
+}
+
+// Disown undoes the open of Adopt. Release would not do, since the cache of names has not counted that open.
+func (c *Client) Disown(ino rfs.InodeID) {
+	op := &metapb.Close{Files: []*metapb.CloseOne{{Inode: uint64(ino), Mode: uint32(attr.OpenRead)}}}
+	c.For(ino).backlog.Send(&metapb.Command{Time: time.Now().UnixNano(), Op: &metapb.Command_Close{Close: op}}, ino, nil)
+}
+
+// EndKilled ends the session of a process that has died, as if its lease were over. It fails if an admin has evicted that
+// session. Below cluster version 9 it leaves the end to the service.
+func (c *Client) EndKilled(ctx context.Context, id rfs.SessionID, nonce uint64) error {
+	if !c.service.Has(placement.Version9) {
+		return nil
+	}
+	op := &metapb.EndSession{Sessions: []uint32{uint32(id)}, Killed: true}
+	err := c.service.LastCommandOf(ctx, nonce, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: op}})
+	if err == nil && c.wasEvicted(ctx, id) {
+		err = attr.ErrEvicted
+	}
+	return failed(err, "end session %d", id)
 }

@@ -220,6 +220,8 @@ func (s *Machine) step(t *Tx, cmd *metapb.Command) *metapb.Response {
 		return s.names.setattr(t, id, op.Setattr)
 	case *metapb.Command_Open:
 		return s.names.open(t, id, op.Open)
+	case *metapb.Command_Adopt:
+		return s.names.adopt(t, id, op.Adopt)
 	case *metapb.Command_Close:
 		return s.names.close(t, id, op.Close)
 	case *metapb.Command_Commit:
@@ -390,7 +392,7 @@ func (s *Machine) endSessions(t *Tx, op *metapb.EndSession) *metapb.Response {
 	for _, number := range op.GetSessions() {
 		id := rfs.SessionID(number)
 		if l := s.sessions.live[id]; l != nil {
-			l.died = op.GetExpired()
+			l.died = op.GetExpired() || op.GetKilled()
 			if op.GetSilent() {
 				s.grants.noteLapses(t, id, l)
 			}

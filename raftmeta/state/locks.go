@@ -106,20 +106,6 @@ func (fl *fileLocks) lock(t *Tx, k RequestID, id rfs.SessionID, op *metapb.Lock)
 	return rep
 }
 
-// inherit grants a lock beside those of a predecessor. Both sessions hold it until one ends, so no waiter comes between.
-func (fl *fileLocks) inherit(lt *lockTable, l locks.Lock, from rfs.SessionID) *metapb.Response {
-	free := fl.sessions.live[from] != nil // or else others may have held the lock meanwhile
-	lt.blockers(&l, func(b *locks.Lock) bool {
-		free = free && b.Who.Session == from
-		return free
-	})
-	if !free {
-		return metapb.Refused(wire.StatusWouldBlock)
-	}
-	lt.put(l, nil)
-	return &metapb.Response{}
-}
-
 // alone reports whether no other session uses the file, or its locks.
 func (fl *fileLocks) alone(ino rfs.InodeID, id rfs.SessionID, lt *lockTable) bool {
 	for other, o := range fl.grants.opens[ino] {

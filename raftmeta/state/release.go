@@ -70,7 +70,8 @@ func (ns *names) closeEnded(t *Tx, id rfs.SessionID, l *session, ino rfs.InodeID
 		// The bytes may have changed. Clients that cache them detect this by Attr.Change or Attr.Content.
 		t.putNode(n)
 	}
-	if n := t.readNode(ino); l.died && o.writers > 0 && !o.idle && n != nil && n.Nlink+n.ext.ghosts > 0 && n.IsRegular() {
+	stays := len(ns.grants.opens[ino]) > 1 && ns.cluster.has(placement.Version9) // also without a name
+	if n := t.readNode(ino); l.died && o.writers > 0 && !o.idle && n != nil && (n.Nlink+n.ext.ghosts > 0 || stays) && n.IsRegular() {
 		ns.grants.addRecover(t, n)
 	}
 	if o.writers > 0 {

@@ -93,6 +93,7 @@ func all() []part {
 			{name: "search-wide", command: "go test -count 1 -v -timeout 30m ./server/internal/explore -run Wide -wide"},
 			{name: "twin", command: "make twin SEEDS=25 FIRST={seed}", rounds: 20},
 			{name: "twin-upgrades", command: "make twin SEEDS=20 FIRST={seed} TWINFLAGS=-upgrades", rounds: 4},
+			{name: "twin-kills", command: "make twin SEEDS=20 FIRST={seed} TWINFLAGS=-kills", rounds: 4},
 			{name: "sim-hunt", command: sim + "SEEDS=200 FIRST={seed} SIMFLAGS='-run TestSeeds/hunt'", rounds: 20},
 			{name: "sim-today", command: sim + "SEEDS=50 FIRST={seed} SIMFLAGS='-run TestSeeds/today'", rounds: 20},
 		},

@@ -105,6 +105,13 @@ func (o *Object) TakeTouched() (touched Changes) {
 	return touched
 }
 
+// IsTouched reports whether TakeTouched would return any change.
+func (o *Object) IsTouched() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return len(o.touched) > 0
+}
+
 // Sync makes the changes in touched durable. They belong to the pool of l. If it returns ErrLost, it has removed the
 // lost changes from touched.
 //

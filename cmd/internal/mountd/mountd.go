@@ -9,7 +9,7 @@
 //	                                       closes the socket of its end ----->  returns
 //
 // `rfs mount --upgrade` (upgrade.go) has that process start a successor (successor.go), which takes the mount over
-// (takeover.go).
+// (takeover.go). If the process dies, its holder starts one (revive.go).
 package mountd
 
 import (
@@ -133,7 +133,7 @@ func (p *process) mount(ctx context.Context) error {
 		}
 		source += "@" + url.PathEscape(strings.ReplaceAll(mo.Snapshot, ",", "_"))
 	}
-	p.offer = handover.Offer{Cluster: id, Root: root, Source: cmp.Or(p.Source, source)}
+	p.offer, p.Source = handover.Offer{Cluster: id, Root: root}, cmp.Or(p.Source, source)
 	if p.m, err = mount.Mount(p.mountConfig()); err != nil {
 		return errors.Join(err, p.fs.End())
 	}
@@ -192,7 +192,7 @@ func (p *process) connect(ctx context.Context) (root rfs.InodeID, err error) {
 }
 
 func (p *process) mountConfig() mount.Config {
-	return mount.Config{FS: p.fs.FS, Alone: true, Root: p.offer.Root, Point: p.Dir, Source: p.offer.Source, Options: p.opts, Log: p.log, Network: p.fs.Cluster}
+	return mount.Config{FS: p.fs.FS, Alone: true, Root: p.offer.Root, Point: p.Dir, Source: p.Source, Options: p.opts, Log: p.log, Network: p.fs.Cluster, Successor: p.reviver()}
 }
 
 // listen follows the mount's work, and lets commands ask for upgrades. The mount of a staging is never idle, and takes no

@@ -54,8 +54,11 @@ func (p *process) upgrade(ctx context.Context, c *net.UnixConn) bool {
 	a, err := p.passTo(asked, to)
 	if err != nil {
 		reason, _, _ := strings.Cut(err.Error(), "\n") // each open file may have failed
-		a.Error = fmt.Sprintf("upgrade %s: the old process goes on serving: %s", p.m.Point(), reason)
-		p.log.Warn("the upgrade has failed, and this process goes on serving", "program", to.Program, "err", reason)
+		if reason = "the old process goes on serving: " + reason; ctx.Err() != nil || isClosed(p.m.Done()) {
+			reason = "the mount is ending"
+		}
+		a.Error = fmt.Sprintf("upgrade %s: %s", p.m.Point(), reason)
+		p.log.Warn("the upgrade has failed", "program", to.Program, "err", reason)
 	}
 	if a.PID != 0 && ctx.Err() != nil && p.standsIn == nil { // the signal was meant for the mount
 		_ = syscall.Kill(a.PID, syscall.SIGTERM)
@@ -89,12 +92,10 @@ func (p *process) passTo(ctx context.Context, to handover.Upgrade) (none handove
 	p.tellStandIn(handover.Answer{PID: a.PID})
 	p.stopListening()
 	p.stopMetrics()
-	if err := p.fs.End(); err != nil {
-		p.log.Warn("the old session stays until its lease is over", "err", err)
-	}
-	_, _ = s.conn.SetDeadline(time.Time{}), s.conn.CloseWrite() // the next call fails for the same reason
-	if _, err := handover.Receive(context.WithoutCancel(ctx), s.conn, new(handover.Answer)); err != nil {
-		a.Error = fmt.Sprintf("upgrade %s: the new process has died after it took the mount: see its log, unmount, and mount again", a.Point)
+	left := handover.Answer{Error: handover.Text(p.fs.End())}
+	_ = s.conn.SetDeadline(time.Time{}) // the next call fails for the same reason
+	if _, err := handover.Ask(context.WithoutCancel(ctx), s.conn, left, nil); err != nil {
+		a.Error = fmt.Sprintf("upgrade %s: the new process has died after it took the mount: see its log", a.Point)
 	}
 	a.Pause = time.Since(paused)
 	p.log.Info("a new process serves the mount", "pid", a.PID, "version", a.Version, "pause", a.Pause)
@@ -125,7 +126,7 @@ func (p *process) start(program string) (*successor, error) {
 	cmd := exec.Command(program, slices.Concat([]string{"mount", "--" + TakeOverFlag}, p.Flags, []string{"--", p.m.Point()})...)
 	cmd.ExtraFiles, cmd.Stderr, cmd.SysProcAttr = []*os.File{theirs}, os.Stderr, &syscall.SysProcAttr{Setsid: true}
 	if !inForeground() {
-		cmd.Env = append(os.Environ(), ReadyFD+"=none")
+		cmd.Env = backgroundEnv()
 	}
 	if err := cmd.Start(); err != nil {
 		return nil, errors.Join(err, conn.Close())

@@ -10,6 +10,7 @@ import (
 	"rfs/internal/handover"
 	"rfs/internal/version"
 	"rfs/mount"
+	"rfs/raftmeta/attr"
 )
 
 // TakeOver is Serve for a process that a mount has started with TakeOverFlag.
@@ -42,13 +43,10 @@ func (p *process) takeOver(ctx context.Context, conn *net.UnixConn) error {
 		err = p.configure()
 	}
 	if err == nil {
-		_, err = p.connect(ctx)
+		err = p.reconnect(ctx)
 	}
 	if err != nil {
 		return err
-	}
-	if id := p.fs.Map().ClusterID; id != p.offer.Cluster {
-		return errors.Join(fmt.Errorf("the configuration now leads to cluster %v, and the mount shows %v: correct it", id, p.offer.Cluster), p.fs.End())
 	}
 	joined := handover.Answer{Version: version.Get().String(), Session: p.fs.Session(), Nonce: p.fs.Cluster.Meta.Nonce()}
 	if err = handover.Send(ctx, conn, joined, nil); err == nil {
@@ -61,4 +59,22 @@ func (p *process) takeOver(ctx context.Context, conn *net.UnixConn) error {
 		p.log.Warn("the mount serves no metrics", "err", err)
 	}
 	return nil
+}
+
+// reconnect is connect for a successor, whose configuration may have changed.
+func (p *process) reconnect(ctx context.Context) error {
+	root, err := p.connect(ctx)
+	if err != nil {
+		return err
+	}
+	switch _, shown := attr.SnapshotOf(p.offer.Root); {
+	case p.fs.Map().ClusterID != p.offer.Cluster:
+		err = fmt.Errorf("the configuration now leads to cluster %v, and the mount shows %v: correct it", p.fs.Map().ClusterID, p.offer.Cluster)
+	case root != shown:
+		err = fmt.Errorf("the space of job %s has ended", p.Job)
+	default:
+		return nil
+	}
+	err, p.fs = errors.Join(err, p.fs.End()), nil
+	return err
 }

@@ -108,9 +108,13 @@ func askToUpgrade(ctx context.Context, socket string, to handover.Upgrade, notic
 		return a, ErrNoUpgrade
 	}
 	defer time.AfterFunc(5*time.Second, func() {
-		fmt.Fprintln(notice, "rfs: the upgrade waits for the cluster, or for calls under way; Ctrl-C leaves the mount as it is")
+		fmt.Fprintln(notice, "rfs: the upgrade waits for the cluster, or for calls under way; Ctrl-C ends it, unless the new process has confirmed")
 	}).Stop()
-	return handover.Ask(ctx, c, to, nil)
+	a, err = handover.Ask(ctx, c, to, nil)
+	if errors.Is(err, handover.ErrGone) {
+		err = errors.New("the mount's process has ended meanwhile, as by another upgrade: see `rfs client ls`, and try again")
+	}
+	return a, err
 }
 
 func isOwnUser(c *net.UnixConn) bool {
@@ -145,8 +149,6 @@ func offer(ctx context.Context, c *net.UnixConn, to chan<- *net.UnixConn) {
 		case to <- c:
 			return
 		case <-ctx.Done():
-			a := handover.Answer{Error: "another upgrade or an unmount came first: try again"}
-			_ = handover.Send(context.WithoutCancel(ctx), c, a, nil) // the command may be gone
 		}
 	}
 	_ = c.Close()

@@ -272,6 +272,14 @@ func (q *Backlog) hasVisible() bool {
 	return q.told < q.changed
 }
 
+// IsReported reports whether the service has accepted all changes of an inode.
+func (q *Backlog) IsReported(ino rfs.InodeID) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	_, lost := q.lost[ino]
+	return q.open && !lost && q.last[ino] <= q.told
+}
+
 // Lost returns the inodes with a change that was refused, or not reported before the session ended.
 func (q *Backlog) Lost() []rfs.InodeID {
 	q.mu.Lock()

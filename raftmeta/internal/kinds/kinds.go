@@ -29,7 +29,7 @@ func CountsAsOp(m *metapb.Request) bool {
 		return attr.LockType(op.Lock.GetSpec().GetType()) != attr.Unlock
 	case *metapb.Command_Batch, *metapb.Command_Close, *metapb.Command_Commit, *metapb.Command_Settle,
 		*metapb.Command_RecallDone, *metapb.Command_TrimDone, *metapb.Command_Reserve, *metapb.Command_Unshare,
-		*metapb.Command_Delegate:
+		*metapb.Command_Delegate, *metapb.Command_Adopt:
 		return false
 	}
 	return m.GetCommand().GetSession() != 0

@@ -1,9 +1,9 @@
 package twin
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"net/http"
 	"os"
@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -56,7 +57,7 @@ type run struct {
 	watchdog *time.Timer       // kills the mounts if a step does not end
 	stuck    atomic.Bool
 	grouped  bool  // the script has made borders
-	upgrades bool  // see Site.Upgrades
+	calm     bool  // the script makes no mount fail
 	refused  error // of the upgrades
 
 	transport http.Transport         // to the gateways
@@ -85,7 +86,7 @@ func (s *Site) Run(script Script) (Mechanisms, error) {
 	}
 	r := &run{site: s, name: fmt.Sprint("run", s.serial), ids: ids(s.serial * 10000), programs: map[programKey]*program{}, used: Mechanisms{}, kept: map[int]tree{}, mounts: map[int]*mount{},
 		meant: map[string]string{}, put: map[twinVersion]string{}, keys: map[bool]*credentials.Credentials{}}
-	r.upgrades = s.Upgrades && !slices.Contains([]string{"away", "crash", "power"}, script.Kind)
+	r.calm = !slices.Contains([]string{"away", "crash", "power"}, script.Kind)
 	r.watchdog = time.AfterFunc(patience, func() {
 		r.stuck.Store(true)
 		for _, m := range r.allMounts() {
@@ -175,8 +176,8 @@ func (r *run) start(i int) (*mount, error) {
 	if err != nil {
 		return nil, err
 	}
-	m, err := r.site.mount(options)
-	if err == nil && r.upgrades {
+	m, err := r.site.mount(options, r.calm && r.site.Kills)
+	if err == nil && r.calm && r.site.Upgrades {
 		m.endUpgrades = r.site.keepUpgrading(m)
 	}
 	return m, err
@@ -312,19 +313,24 @@ func (r *run) compareTrees() error {
 
 var eventLine = regexp.MustCompile(`^rfs_(?:(?:client|session)_events_total\{event|ring_fallbacks_total\{reason|cache_(?:events|bytes)_total\{dir="[^"]*",(?:event|kind)|mount_bytes_total\{op="write",way)="(\w+)"\} (\S+)$`)
 
-// addCounts adds the counts of a mount, unless it is dead.
-func (m *mount) addCounts(to map[string]int) {
+// scrape returns the metrics of a mount, unless it is dead.
+func (m *mount) scrape() string {
 	if m.metrics == "" || m.hasEnded() {
-		return
+		return ""
 	}
 	client := http.Client{Timeout: lease, Transport: &http.Transport{DisableKeepAlives: true}}
 	resp, err := client.Get("http://" + m.metrics + "/metrics")
 	if err != nil {
-		return
+		return ""
 	}
 	defer resp.Body.Close()
-	for lines := bufio.NewScanner(resp.Body); lines.Scan(); {
-		if f := eventLine.FindStringSubmatch(lines.Text()); f != nil {
+	text, _ := io.ReadAll(resp.Body)
+	return string(text)
+}
+
+func (m *mount) addCounts(to map[string]int) {
+	for line := range strings.SplitSeq(m.scrape(), "\n") {
+		if f := eventLine.FindStringSubmatch(line); f != nil {
 			if n, _ := strconv.ParseFloat(f[2], 64); n > 0 {
 				to[f[1]] += int(n)
 			}

@@ -36,6 +36,8 @@ const (
 type Site struct {
 	// Upgrades has one new process after the other take each mount over, in the scripts in which no mount fails.
 	Upgrades bool
+	// Kills has the processes of mounts killed in these scripts, where programs take turns.
+	Kills bool
 
 	bin, dir string
 	host     string // a private loopback address, so that other sites cannot take its briefly unused ports
@@ -264,10 +266,12 @@ type mount struct {
 	endpoint string // address of a gateway, which has no point and no metrics
 
 	endUpgrades func() (done int, err error) // nil if the mount gets none
+	umount      func() error                 // nil unless the mount is in the background
+	killed      int                          // its last process that was killed
 }
 
 // mount starts a new mount, and waits until it is serving. Each option in options must be preceded by a comma.
-func (s *Site) mount(options string) (*mount, error) {
+func (s *Site) mount(options string, background bool) (*mount, error) {
 	metrics, err := s.freeAddress()
 	if err != nil {
 		return nil, err
@@ -277,7 +281,12 @@ func (s *Site) mount(options string) (*mount, error) {
 	if err := os.MkdirAll(m.point, 0o755); err != nil {
 		return nil, err
 	}
-	if m.process, err = s.start("rfs", "mount", "-o", os.Getenv("RFS_TEST_MOUNT")+",metrics="+m.metrics+options, m.point); err != nil {
+	if options = os.Getenv("RFS_TEST_MOUNT") + ",metrics=" + m.metrics + options; background {
+		m.process, err = s.startInBackground(m, options)
+	} else {
+		m.process, err = s.start("rfs", "mount", "-o", options, m.point)
+	}
+	if err != nil {
 		return nil, err
 	}
 	err = until("the mount serves", func() error {
@@ -305,6 +314,9 @@ func (m *mount) kill() {
 
 // unmount shuts the mount down cleanly.
 func (m *mount) unmount() {
+	if m.umount != nil && unix.Statfs(m.point, new(unix.Statfs_t)) == nil { // the call waits for a successor
+		_ = until("the mount is idle", m.umount) // or else it is forced
+	}
 	m.signal(unix.SIGTERM)
 	<-m.ended
 	m.kill()

@@ -25,6 +25,9 @@ func (r *run) byTurns(steps []Step) error {
 	t := &turns{run: r, seen: map[uint64][2]times{}}
 	var found []error
 	for i, s := range steps {
+		if err := t.killSome(); err != nil {
+			return err
+		}
 		err := t.step(i, s)
 		if d, ok := errors.AsType[*Difference](err); !ok && err != nil || r.stuck.Load() {
 			return err

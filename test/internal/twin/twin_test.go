@@ -28,6 +28,7 @@ var (
 	binFlag    = flag.String("bin", os.Getenv("RFS_TEST_BIN"), "directory with rfs, rfsd and perhaps rfs-s3 (default: build them with invariants)")
 	sitesFlag  = flag.Int("sites", min(3*runtime.GOMAXPROCS(0), 8), "run so many scripts at once, each on a cluster of its own")
 	renewFlag  = flag.Bool("upgrades", false, "upgrade the mounts in place again and again")
+	killsFlag  = flag.Bool("kills", false, "kill the processes of the mounts between steps")
 	shrinkFlag = flag.Duration("shrink", 2*time.Minute, "time for shrinking a script that fails")
 )
 
@@ -65,8 +66,8 @@ func TestTwin(t *testing.T) {
 		}
 	}
 	t.Logf("came into play in all runs: %v", all)
-	if *renewFlag && all["upgrades"] == 0 {
-		t.Error("no mount was upgraded")
+	if *renewFlag && all["upgrades"] == 0 || *killsFlag && all["kills"] == 0 {
+		t.Error("no mount has got a successor")
 	}
 }
 
@@ -149,7 +150,7 @@ func startSites(t *testing.T, bin string, n int) chan *Site {
 			var site *Site
 			if site, errs[i] = NewSite(bin, mounttest.FastDir()); errs[i] == nil {
 				t.Cleanup(func() { mounttest.Check(t, site.Close()) })
-				site.Upgrades = *renewFlag
+				site.Upgrades, site.Kills = *renewFlag, *killsFlag
 				sites <- site
 			}
 		})

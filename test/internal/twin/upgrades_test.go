@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"regexp"
@@ -24,51 +23,53 @@ import (
 	"rfs/rfsclient"
 )
 
-// An upgradeStory has a mount a, which is upgraded, and another node's mount b.
-type upgradeStory struct {
+// A story has a mount a, which gets successors, and another node's mount b.
+type story struct {
 	*testing.T
 	site *Site
 	a, b *mount
 }
 
-func TestUpgradeInPlace(t *testing.T) {
+// TestSuccessors upgrades and kills the processes of mounts. -seeds sets the number of kills at any moment.
+func TestSuccessors(t *testing.T) {
 	hosttest.Needs(t, hosttest.RootMounts)
 	site := <-startSites(t, binaries(t), 1)
-	for name, story := range map[string]func(*upgradeStory){
-		"handles": (*upgradeStory).handles, "locks": (*upgradeStory).locks, "busy": (*upgradeStory).busy,
-		"broken": (*upgradeStory).broken,
+	for name, tell := range map[string]func(*story){
+		"upgrade/handles": (*story).handles, "upgrade/busy": (*story).busy, "upgrade/broken": (*story).broken,
+		"kill/stored": (*story).stored, "kill/lost": (*story).lost, "kill/locks": (*story).locks,
+		"kill/any-moment": (*story).anyMoment, "kill/evicted": (*story).evicted,
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := &upgradeStory{T: t, site: site}
-			s.a, s.b = s.mount(), s.mount()
+			s := &story{T: t, site: site}
+			s.a, s.b = s.mount(strings.HasPrefix(name, "kill")), s.mount(false)
 			defer func() {
 				if t.Failed() {
 					t.Log(site.KeepLogs(t.Name()))
 				}
 			}()
-			story(s)
+			tell(s)
 		})
 	}
 }
 
-func (s *upgradeStory) check(err error) { s.Helper(); mounttest.Check(s, err) }
+func (s *story) check(err error) { s.Helper(); mounttest.Check(s, err) }
 
 // mount also checks that the first process passes SIGTERM on, and lasts as long as the mount.
-func (s *upgradeStory) mount() *mount {
-	m, err := s.site.mount("")
+func (s *story) mount(background bool) *mount {
+	m, err := s.site.mount("", background)
 	s.check(err)
 	s.Cleanup(func() {
 		if m.hasEnded() {
 			s.Error("the first process has ended before its mount")
 		}
-		if m.unmount(); !m.cmd.ProcessState.Success() {
+		if m.unmount(); !background && !m.cmd.ProcessState.Success() {
 			s.Error(m.cmd.ProcessState)
 		}
 	})
 	return m
 }
 
-func (s *upgradeStory) open(path string, flags int) *os.File {
+func (s *story) open(path string, flags int) *os.File {
 	s.Helper()
 	f, err := os.OpenFile(path, flags, 0o644)
 	s.check(err)
@@ -76,36 +77,36 @@ func (s *upgradeStory) open(path string, flags int) *os.File {
 	return f
 }
 
-func (s *upgradeStory) create(name, text string) *os.File {
+func (s *story) create(name, text string) *os.File {
 	f := s.open(s.a.point+name, os.O_RDWR|os.O_CREATE)
 	_, err := f.WriteString(text)
 	s.check(err)
 	return f
 }
 
-func (s *upgradeStory) mapped(f *os.File, size int) []byte {
+func (s *story) mapped(f *os.File, size int) []byte {
 	m, err := unix.Mmap(int(f.Fd()), 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	s.check(err)
 	s.Cleanup(func() { s.check(unix.Munmap(m)) })
 	return m
 }
 
-func (s *upgradeStory) has(f *os.File, want string) {
+func (s *story) has(f *os.File, want string) {
 	s.Helper()
 	got := make([]byte, len(want)+1)
 	if n, err := f.ReadAt(got, 0); string(got[:n]) != want {
-		s.Errorf("%s has %q (%v), want %q", f.Name(), got[:n], err, want)
+		s.Errorf("%s has %.40q (%v), want %.40q", f.Name(), got[:n], err, want)
 	}
 }
 
-func (s *upgradeStory) rfs(args ...string) string {
+func (s *story) rfs(args ...string) string {
 	s.Helper()
 	out, err := s.site.output(s.site.bin+"/rfs", args...)
 	s.check(err)
 	return out
 }
 
-func (s *upgradeStory) upgrade() {
+func (s *story) upgrade() {
 	s.Helper()
 	out := s.rfs("mount", "--upgrade", s.a.point)
 	s.Log(out)
@@ -113,17 +114,17 @@ func (s *upgradeStory) upgrade() {
 }
 
 // hasSessions wants one session of b, and one of the given process.
-func (s *upgradeStory) hasSessions(pid string) {
+func (s *story) hasSessions(pid string) {
 	s.Helper()
 	var all []struct{ Name, Version string }
 	out := s.rfs("client", "ls", "--json")
 	s.check(json.Unmarshal([]byte(out[strings.Index(out, "["):]), &all))
-	if len(all) != 2 || !strings.Contains(out, ":"+pid+`"`) || all[0].Version == "" {
+	if len(all) != 2 || !strings.Contains(out, ":"+pid+`"`) || all[0].Version+all[1].Version == "" {
 		s.Errorf("process %s serves, and the sessions are %v", pid, all)
 	}
 }
 
-func (s *upgradeStory) handles() {
+func (s *story) handles() {
 	s.check(errors.Join(os.WriteFile(s.b.point+"/input", []byte("old"), 0o644), os.MkdirAll(s.a.point+"/dir/sub", 0o755)))
 	written, removed, m := s.create("/written", "one "), s.create("/removed", "kept"), s.mapped(s.create("/mapped", "..."), 3)
 	input, dir := s.open(s.a.point+"/input", os.O_RDONLY), s.open(s.a.point+"/dir", os.O_RDONLY)
@@ -154,7 +155,7 @@ func lockAll(f *os.File, cmd int) error {
 }
 
 // Each node waits for a lock of the other. Neither gets it before the holder closes its file.
-func (s *upgradeStory) locks() {
+func (s *story) locks() {
 	ours, flocked, theirs := s.create("/ours", ""), s.create("/flocked", ""), s.open(s.b.point+"/theirs", os.O_RDWR|os.O_CREATE)
 	s.check(errors.Join(lockAll(ours, unix.F_SETLK), unix.Flock(int(flocked.Fd()), unix.LOCK_EX), lockAll(theirs, unix.F_OFD_SETLK)))
 	got := make(chan error, 2)
@@ -162,8 +163,9 @@ func (s *upgradeStory) locks() {
 		f := s.open(path, os.O_RDWR)
 		go func() { got <- lockAll(f, unix.F_OFD_SETLKW) }()
 	}
+	s.killWhenStored()
 	s.upgrade()
-	s.upgrade()
+	s.killWhenStored()
 	other := int(s.open(s.b.point+"/flocked", os.O_RDONLY).Fd())
 	if err := unix.Flock(other, unix.LOCK_SH|unix.LOCK_NB); len(got) > 0 || !errors.Is(err, unix.EAGAIN) {
 		s.Errorf("%d waits have ended, and flock gives %v", len(got), err)
@@ -173,7 +175,7 @@ func (s *upgradeStory) locks() {
 }
 
 // No call fails or takes effect twice, also in a ring, or while it fills a mapping that the upgrade drops.
-func (s *upgradeStory) busy() {
+func (s *story) busy() {
 	const size = 64 << 10
 	ring, err := rfsclient.OpenRing(s.a.point)
 	s.check(err)
@@ -201,8 +203,8 @@ func (s *upgradeStory) busy() {
 	defer stop()
 	s.upgrade()
 	s.upgrade()
-	if out, err := s.site.output("bash", "-c", `exec 3<>/dev/tcp/${0/://}; printf 'GET /metrics HTTP/1.0\r\n\r\n' >&3; grep ^rfs_ring <&3`, s.a.metrics); !strings.Contains(out, `rfs_ring_objects{kind="rings"} 1`) {
-		s.Errorf("the successor has no ring: %s %v", out, err)
+	if !strings.Contains(s.a.scrape(), `rfs_ring_objects{kind="rings"} 1`) {
+		s.Error("the successor has no ring")
 	}
 }
 
@@ -214,7 +216,7 @@ func unless(right bool, what string, err error) error {
 }
 
 // repeat runs each step again and again, until stop is called.
-func (s *upgradeStory) repeat(steps ...func(i int) error) (stop func()) {
+func (s *story) repeat(steps ...func(i int) error) (stop func()) {
 	var stopped atomic.Bool
 	var running sync.WaitGroup
 	for _, step := range steps {
@@ -234,7 +236,7 @@ func (s *upgradeStory) repeat(steps ...func(i int) error) (stop func()) {
 }
 
 // The successor dies before each of its three answers. The old process goes on, and finds none of its locks in the way.
-func (s *upgradeStory) broken() {
+func (s *story) broken() {
 	f := s.create("/broken", "")
 	defer s.repeat(func(int) error { _, err := f.WriteAt([]byte("x"), 0); return err })()
 	self, err := os.Executable()
@@ -252,12 +254,8 @@ func (s *upgradeStory) broken() {
 	s.upgrade()
 }
 
-func (s *upgradeStory) upgradeTo(program string) error {
-	var st unix.Stat_t
-	table, err := os.ReadFile("/proc/net/unix")
-	s.check(errors.Join(err, unix.Stat(s.a.point, &st)))
-	name := regexp.MustCompile(fmt.Sprintf(`@rfs-upgrade-0:%d-\w+`, unix.Minor(st.Dev))).Find(table)
-	c, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: string(name)})
+func (s *story) upgradeTo(program string) error {
+	c, err := s.a.dial()
 	s.check(err)
 	defer c.Close()
 	_, err = handover.Ask(s.Context(), c, handover.Upgrade{Program: program}, nil)

@@ -1,0 +1,72 @@
+package mountd
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/exec"
+	"slices"
+	"time"
+
+	"rfs/internal/base/pause"
+	"rfs/internal/handover"
+	"rfs/mount"
+)
+
+// ReviveFlag makes `rfs mount` the successor of a process that has died.
+const ReviveFlag = "revive"
+
+// reviver returns the command for mount.Config.Successor. A mount in the foreground has none, since whoever has started
+// it takes its exit for the end. That of a staging must end with its parent.
+func (p *process) reviver() *exec.Cmd {
+	program, err := os.Executable()
+	if err != nil || inForeground() || p.opts.Detached || p.opts.NoRevive {
+		return nil
+	}
+	return &exec.Cmd{Args: slices.Concat([]string{program, "mount", "--" + ReviveFlag}, p.Flags, []string{"--"}), Env: backgroundEnv()}
+}
+
+// backgroundEnv is the environment of a successor in the background, which has no parent to report to.
+func backgroundEnv() []string { return append(os.Environ(), ReadyFD+"=none") }
+
+// Revive is Serve for a process that a mount's holder has started with ReviveFlag.
+func Revive(ctx context.Context, r Request) error {
+	_ = os.WriteFile("/proc/self/comm", []byte("rfs"), 0) // a program that was replaced runs under a descriptor's number
+	p, began := newProcess(r), time.Now()
+	defer p.close()
+	err := p.configure()
+	if err != nil {
+		return err
+	}
+	p.log.Error("the mount's process has died: programs wait for this one", "point", r.Dir)
+	p.m, err = mount.Revive(ctx, func(ctx context.Context, offer handover.Offer) (mount.Config, error) {
+		p.offer = offer
+		if err := p.reconnect(ctx); err != nil {
+			return mount.Config{}, err
+		}
+		return p.mountConfig(), nil
+	})
+	if err != nil {
+		if p.log.Error("the mount ends: unmount, and mount again", "err", err); p.fs != nil {
+			err = errors.Join(err, p.fs.End())
+		}
+		return err
+	}
+	p.log.Warn("the mount goes on", "pid", os.Getpid(), "pause", time.Since(began))
+	p.listen()
+	p.bindAgain(ctx)
+	return p.serve(ctx)
+}
+
+// bindAgain opens the sockets of the dead process. That keeps them until its last drop of pages has ended.
+func (p *process) bindAgain(ctx context.Context) {
+	var err error
+	for range 100 {
+		if p.end, err = announceEnd(p.offer.Device); err == nil || !pause.For(ctx, 50*time.Millisecond) {
+			break
+		}
+	}
+	if err := errors.Join(err, p.serveMetrics()); err != nil {
+		p.log.Warn("the mount serves no metrics, or rfs umount will not wait until all is written", "err", err)
+	}
+}
