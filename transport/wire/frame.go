@@ -40,7 +40,7 @@
 //	CANCEL      nothing
 //	CANCEL_ACK  nothing: the server no longer touches the memory that the request lent
 //	CREDIT      messages 4 | serial 4 | bytes 8 | session cookie 8
-//	PING, PONG  nothing
+//	PING, PONG  nothing; flag 4 asks, and agrees, that the server sends no PING until the next request or PING
 //	GOAWAY      major 2 | minor 2 | reason 2 | text length 2 | text
 //	QPAIR       offer length 2 | text length 2 | offer | text
 //	TAKEN       nothing; a status other than 0 asks for the payload to be sent

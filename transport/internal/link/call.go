@@ -103,7 +103,10 @@ func (k *call) waitsForLink() bool {
 
 // dispatch sends the call over a link, if it needs one and one is up.
 func (k *call) dispatch(mode sendMode) {
-	for l := k.chooseLink(); l != nil && !l.send(&k.reqFrame, mode); l = k.chooseLink() {
+	for l := k.chooseLink(); l != nil; l = k.chooseLink() {
+		if l.use(); l.send(&k.reqFrame, mode) {
+			return
+		}
 		k.mu.Lock()
 		k.pending--
 		if k.link == l {
@@ -370,12 +373,15 @@ func (k *call) cancel() {
 func (k *call) abandon() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	toReplica := k.op == wire.OpMeta || k.op == wire.OpEvents || k.op == wire.OpRaft
-	if !toReplica || k.link == nil || k.pending > 0 || k.reading || !k.link.isWorkingTCP() {
+	if !isForReplica(k.op) || k.link == nil || k.pending > 0 || k.reading || !k.link.isWorkingTCP() {
 		return false
 	}
 	k.acked = true
 	return true
+}
+
+func isForReplica(op wire.Op) bool {
+	return op == wire.OpMeta || op == wire.OpEvents || op == wire.OpRaft
 }
 
 // tearDown is called when the peer has not acknowledged a CANCEL in time. It closes the link, which ends the peer's

@@ -68,7 +68,7 @@ type Config struct {
 	TotalBytes int64
 
 	// Keepalive is how long a link may be silent before it is pinged (default 3 s),
-	// Dead how long before it is torn down (default 10 s).
+	// Dead how long before it is torn down (default 10 s). The kernel watches a link without calls instead.
 	Keepalive, Dead time.Duration
 	// CancelWait is how long a cancelled call waits for the server to acknowledge
 	// that it no longer touches the memory. Then the call tears the link down, unless it goes to a metadata

@@ -35,6 +35,7 @@ type Conn struct {
 	noQPair   atomic.Pointer[error] // why the newest link has no queue pair; nil if it has one
 	hungUp    atomic.Uint32         // bit i: the peer hung up during the last MTU probe of stream i
 	onlyRail  atomic.Pointer[int]   // see UseRail
+	toReplica atomic.Bool           // a call has gone to a metadata replica
 
 	rails    atomic.Pointer[[]rail] // by stream; see learnRails
 	railOnce sync.Once              // to log once that a rail did not work
@@ -98,6 +99,9 @@ func (c *Conn) CallInto(ctx context.Context, op wire.Op, hdr []byte, src, dst tr
 	}
 	c.t.stats.calls.Add(1)
 	c.spread.count(cost)
+	if isForReplica(op) && !c.toReplica.Load() {
+		c.toReplica.Store(true)
+	}
 	k := c.callOn(ch)
 	k.begin(ctx, key, op, hdr, from, to, into)
 	k.dispatch(tryWrite)
@@ -197,6 +201,7 @@ func (c *Conn) publish(l *link) {
 func (c *Conn) linkGone(l *link) {
 	c.links[l.stream].CompareAndSwap(l, nil)
 	c.spread.wake()
+	c.wakeLinks()
 	for _, k := range c.allCalls() {
 		if k.detach(l) {
 			c.t.stats.resent.Add(1)

@@ -22,7 +22,7 @@
 //	client          conn.go call.go window.go dial.go: calls, credits, dialling
 //	server          server.go session.go request.go pull.go reply.go: handlers, payload in and out; credits.go
 //	many clients    rounds.go lull.go: handlers start in rounds, by fair shares
-//	idle clients    spread.go: over RDMA they keep one link
+//	idle clients    spread.go: over RDMA they keep one link; rest.go: their links send no pings
 //	rails           rails.go finds them, and lanes.go avoids a slow one
 //	slow calls      trace.go: the client's part of `rfs trace`; a handler's context has the server's
 //	one link        link.go frame.go reader.go writer.go: frames in and out, keepalive

@@ -56,6 +56,9 @@ type link struct {
 	lastReads   uint64 // reader.reads at the last tick
 	silentTicks int    // ticks without a read
 	retiring    bool   // see Conn.retire
+	woken       bool   // nothing was read since the link rested
+
+	rest rest
 
 	mu           sync.Mutex
 	idle         sync.Cond // signalled when writing becomes false
@@ -302,26 +305,52 @@ func (l *link) tick() {
 		l.fail(errOutdated)
 		return
 	}
-	if c, ok := l.ep.(*Conn); ok && c.retire(l) {
+	c, isClient := l.ep.(*Conn)
+	if isClient && c.retire(l) {
 		return
 	}
-	if n := l.rd.reads.Load(); n != l.lastReads {
-		l.lastReads, l.silentTicks = n, 0
+	if n := l.rd.reads.Load(); n != l.lastReads || !isClient && l.rest.agreed.Load() {
+		l.lastReads, l.silentTicks, l.woken = n, 0, false
 	} else {
 		l.silentTicks++
 	}
-	dead := l.t.cfg.Dead
-	if l.qp != nil {
-		dead *= 6 // a PONG can queue behind payload, and the device itself detects a dead host
+	dead := l.deadAfter()
+	if l.woken { // its PING went ahead of all payload
+		dead = l.t.cfg.Dead
 	}
 	if time.Duration(l.silentTicks)*l.t.cfg.Keepalive >= dead {
 		l.fail(fmt.Errorf("%w for %v", errDead, dead))
 		return
 	}
-	if l.silentTicks > 0 {
+	ask := false
+	if isClient {
+		if l.silentTicks >= unanswered {
+			c.wakeLinks()
+		}
+		var unused int64
+		unused, ask = c.mayRest(l)
+		if l.rest.agreed.Swap(false) && ask && l.rest.unused.CompareAndSwap(unused, resting) {
+			return
+		}
+	}
+	if l.silentTicks > 0 && ask {
+		l.sendRest(wire.TypePing)
+	} else if l.silentTicks > 0 {
 		l.sendControl(wire.TypePing, 0, queueOnly)
 	}
+	l.tickLater()
+}
+
+func (l *link) tickLater() {
 	l.mu.Lock()
+	defer l.mu.Unlock()
 	l.timer.Reset(l.t.cfg.Keepalive)
-	l.mu.Unlock()
+}
+
+// deadAfter returns for how long the peer may be silent.
+func (l *link) deadAfter() time.Duration {
+	if l.qp != nil {
+		return 6 * l.t.cfg.Dead // a PONG can queue behind payload, and the device itself detects a dead host
+	}
+	return l.t.cfg.Dead
 }

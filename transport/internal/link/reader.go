@@ -32,13 +32,18 @@ func (l *link) receiveFrame() error {
 	l.t.stats.framesIn.Add(1)
 	l.t.stats.bytesIn.Add(wire.HeaderSize + int64(h.Length))
 	l.t.sawEpoch(h.MapEpoch)
+	if l.server != nil && h.Type != wire.TypePong && l.rest.agreed.Load() { // a PONG may answer a PING from before the rest
+		l.rest.agreed.Store(false)
+	}
 	switch h.Type {
 	case wire.TypePing, wire.TypePong:
 		if _, err = l.body(h); err != nil {
 			break
 		}
 		if h.Type == wire.TypePing {
-			l.sendPadded(wire.TypePong, int(h.Length))
+			l.onPing(h)
+		} else if h.Flags&flagRest != 0 && l.server == nil {
+			l.onAgreed()
 		} else if l.probing {
 			l.probing = false
 			close(l.confirmed)
