@@ -46,6 +46,7 @@ func (fs *FS) keepUnsynced(ino *inode) {
 	if len(u.touched) > 0 || u.lost != nil || u.heard != 0 {
 		u.until = time.Now().Add(unsyncedFor)
 		fs.unsynced[ino.id] = u
+		fs.cache.Kick() // for dropSynced
 	}
 }
 
@@ -90,6 +91,7 @@ func (fs *FS) passUnsynced(next *FS) {
 		}
 		next.unsynced[id] = u
 	}
+	next.cache.Kick()
 	clear(fs.unsynced)
 }
 
@@ -99,8 +101,10 @@ func isCutShort(err error) bool {
 }
 
 // dropSynced forgets changes that the targets have synced by themselves, or else have lost. The service knows which.
-func (fs *FS) dropSynced() {
+// It returns the number of files that are left.
+func (fs *FS) dropSynced() int {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	maps.DeleteFunc(fs.unsynced, func(_ rfs.InodeID, u unsynced) bool { return time.Now().After(u.until) })
+	return len(fs.unsynced)
 }

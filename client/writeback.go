@@ -97,6 +97,8 @@ func (wb *writeBack) writeStripe(b *cache.Buffer, p plan) error {
 func (fs *FS) writeBehind() {
 	for work.Pause(fs.ctx, fs.cfg.WriteBehind/2, nil) == nil {
 		fs.cache.WriteBehind()
-		fs.dropSynced()
+		if fs.dropSynced() == 0 {
+			fs.cache.AwaitWork(fs.ctx)
+		}
 	}
 }

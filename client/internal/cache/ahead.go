@@ -412,6 +412,7 @@ func (s *Stream) fetch(a *ahead, in int64, n int, idle time.Duration) {
 	close(a.ready)
 	if r != nil && s.find(a.Off) == a {
 		c.ahead.add(a)
+		c.Kick()
 	}
 	a.leave()
 }

@@ -3,6 +3,7 @@ package cache
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"rfs/client/internal/counts"
 	"rfs/client/internal/stripeio"
 	"rfs/client/internal/work"
+	"rfs/internal/base/pause"
 )
 
 // Config configures a Cache. All fields must be set.
@@ -33,6 +35,7 @@ type Cache struct {
 	dirty   list // buffers with dirty bytes that are not in flight
 	refused list // refused buffers that are not being retried right now
 	ahead   aheadList
+	kick    chan struct{} // ends AwaitWork
 
 	recent      func() *recentBlocks
 	recentFiles atomic.Uint64 // the last recent.id that was given to a file
@@ -47,7 +50,7 @@ type Cache struct {
 
 // New returns an empty cache.
 func New(cfg Config) *Cache {
-	c := &Cache{cfg: cfg, began: time.Now()}
+	c := &Cache{cfg: cfg, began: time.Now(), kick: make(chan struct{}, 1)}
 	c.stall.ctx, c.stall.end = context.WithCancel(context.Background())
 	c.recent = sync.OnceValue(func() *recentBlocks { return new(recentBlocks) })
 	c.turns.all = cfg.Memory.Dirty.Limit() / 3 * 2
@@ -71,6 +74,19 @@ func (c *Cache) WriteBehind() {
 	for c.evictAhead(func(a *ahead) bool { return (a.apart || a.far) && a.of.idle() > abandoned }) {
 	}
 }
+
+// AwaitWork returns when WriteBehind may have something to do, after a Kick, or when ctx ends.
+func (c *Cache) AwaitWork(ctx context.Context) {
+	c.ahead.mu.Lock()
+	lent := slices.ContainsFunc(c.ahead.list, func(a *ahead) bool { return a.apart || a.far })
+	c.ahead.mu.Unlock()
+	if !lent && c.dirty.isEmpty() && c.refused.isEmpty() {
+		_ = pause.Await(ctx, c.kick)
+	}
+}
+
+// Kick ends the present or the next AwaitWork. Its caller may hold any lock.
+func (c *Cache) Kick() { pause.Signal(c.kick) }
 
 // launchOlder launches at most n buffers that became dirty before t, and returns how many. It skips those for which
 // pass returns true.
@@ -137,6 +153,12 @@ func (d *list) first(pick func(*Buffer) bool) (f *File, stripe uint32, dirtySinc
 		}
 	}
 	return nil, 0, time.Time{}
+}
+
+func (d *list) isEmpty() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.oldest == nil
 }
 
 func (d *list) push(b *Buffer) {

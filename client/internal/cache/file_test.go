@@ -280,3 +280,18 @@ func TestStream(t *testing.T) {
 		}
 	})
 }
+
+func TestWriteBehindWaitsForDirtyBytes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		all, c := start(t)
+		o := open(t, all, c.Layout)
+		await := func(ctx context.Context) error { all.AwaitWork(ctx); return nil }
+		woken := o.run(await)
+		if time.Sleep(time.Hour); len(woken) > 0 {
+			t.Error("an empty cache has work")
+		}
+		if o.put(0, 0, "x"); len(woken) == 0 || len(o.run(await)) == 0 {
+			t.Error("dirty bytes are no work")
+		}
+	})
+}

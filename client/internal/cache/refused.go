@@ -85,6 +85,7 @@ func (f *File) keepRefused(b *Buffer) {
 	// fixed budget, or be dropped.
 	f.cache.setApart(b, b.Memory())
 	f.cache.refused.push(b)
+	f.cache.Kick()
 }
 
 // retry tries b again, if it is kept and retries are not suspended.

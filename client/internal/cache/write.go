@@ -46,6 +46,7 @@ func (f *File) Put(ctx context.Context, stripe uint32, i uint8, p []byte, in int
 			b.listed, b.pins, b.dirtySince = true, 1, time.Now()
 			f.Stripes().WillSend(stripe)
 			f.cache.dirty.push(b)
+			f.cache.Kick()
 		}
 		if b.queued && f.inFlight[stripe] == nil { // Launch was called during the copy
 			f.Launch(b)

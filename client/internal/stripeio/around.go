@@ -9,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/internal/base/fair"
+	"rfs/internal/base/pause"
 	"rfs/internal/mountapi/ring"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -141,6 +142,7 @@ func (ts *Targets) readAs(ctx context.Context, class int, id rfs.TargetID, hdr [
 	p := &seen.paces[class]
 	begin := time.Now()
 	p.begin(begin)
+	pause.Signal(ts.used)
 	rep, err := ts.callOver(ctx, conn, seen, id, wire.OpRead, hdr, nil, dst, into)
 	if took := p.end(begin, err); err == nil {
 		weigh(&ts.readers[class].all.mean, took)

@@ -27,7 +27,7 @@ func (s *target) paceOf(op wire.Op) *pace {
 	return nil
 }
 
-// reportLags tells the metadata leader in each round which targets are slow, if any are.
+// reportLags tells the metadata leader in each round which targets are slow, if any are. An idle client has no rounds.
 func (ts *Targets) reportLags(to lag.Leader) {
 	var samples []lag.Sample
 	for round := 1; pause.For(ts.work.Ctx, lag.Round); round++ {
@@ -41,7 +41,27 @@ func (ts *Targets) reportLags(to lag.Leader) {
 			all = append(all, lag.Compare(samples)...)
 		}
 		lag.Send(ts.work.Ctx, to, ts.cfg.CallTimeout, all)
+		if len(all) == 0 && ts.isIdle() {
+			_ = pause.Await(ts.work.Ctx, ts.used)
+		}
 	}
+}
+
+// isIdle reports whether no target is silent, and none has had a request lately.
+func (ts *Targets) isIdle() bool {
+	lately := time.Now().Add(-lag.MissEvery).UnixNano()
+	for _, v := range ts.byID.Range {
+		seen := v.(*target)
+		for i := range seen.paces {
+			if p := &seen.paces[i]; p.inFlight.Load() > 0 || p.ended.Load() > lately {
+				return false
+			}
+		}
+		if seen.isSilent() {
+			return false
+		}
+	}
+	return true
 }
 
 func (ts *Targets) appendSamples(to []lag.Sample, kind int) []lag.Sample {

@@ -11,6 +11,7 @@ import (
 	"rfs"
 	"rfs/client/internal/stripebuf"
 	"rfs/client/internal/work"
+	"rfs/internal/base/pause"
 	"rfs/placement"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -65,6 +66,8 @@ type sentCopies struct {
 	list  []*Copy
 	size  int64
 	limit int64 // upper bound of size
+
+	added chan struct{} // wakes ResendLost
 }
 
 // commitCopy commits the version, and keeps a copy of it. For a pack, files lists its members.
@@ -109,6 +112,7 @@ func (s *sentCopies) add(c *Copy) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.list, s.size = append(s.list, c), s.size+c.size()
+	pause.Signal(s.added)
 	for s.size > s.limit {
 		s.dropOldest()
 	}
@@ -185,6 +189,14 @@ func (s *sentCopies) hasBefore(t time.Time) bool {
 	return len(s.list) > 0 && s.list[0].at.Before(t)
 }
 
+// await waits while there are no copies. It reports false if ctx ends first.
+func (s *sentCopies) await(ctx context.Context) bool {
+	s.mu.Lock()
+	n := len(s.list)
+	s.mu.Unlock()
+	return n > 0 || pause.Await(ctx, s.added) == nil
+}
+
 // A Resender holds the client's callbacks for ResendLost.
 type Resender struct {
 	// Needed reports whether a file still contains the copy's bytes, and no other client may have changed them.
@@ -197,7 +209,7 @@ type Resender struct {
 // ResendLost resends the versions that targets have lost. It runs until the client is closed.
 func (ts *Targets) ResendLost(with Resender) {
 	news := ts.nextMap()
-	for work.Pause(ts.work.Ctx, copyTime/3, news) == nil {
+	for ts.copies.await(ts.work.Ctx) && work.Pause(ts.work.Ctx, copyTime/3, news) == nil {
 		news = ts.nextMap()
 		flushed := time.Now().Add(-copyTime)
 		if !ts.copies.hasBefore(flushed) {

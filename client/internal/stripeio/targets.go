@@ -17,6 +17,7 @@ import (
 	"rfs/client/internal/work"
 	"rfs/internal/base/fair"
 	"rfs/internal/base/hlc"
+	"rfs/internal/base/pause"
 	"rfs/internal/observe/lag"
 	"rfs/internal/observe/metrics"
 	"rfs/internal/observe/trace"
@@ -95,7 +96,8 @@ type Targets struct {
 	copies   sentCopies
 	refusals refusals
 	space    space
-	byID     sync.Map // the *target of each rfs.TargetID
+	byID     sync.Map      // the *target of each rfs.TargetID
+	used     chan struct{} // wakes reportLags
 }
 
 // New returns Targets that can be used after SetSession and Start.
@@ -108,7 +110,7 @@ func New(cfg Config) *Targets {
 	}
 	ts := &Targets{
 		cfg: cfg, work: cfg.Work, counts: cfg.Counts, log: cfg.Logger, Clock: hlc.New(cfg.Clock),
-		awaits: semaphore.NewWeighted(maxAwaits),
+		awaits: semaphore.NewWeighted(maxAwaits), used: make(chan struct{}, 1),
 	}
 	ts.lines.T = cfg.Transport
 	ts.news.changed.Store(new(make(chan struct{})))
@@ -117,6 +119,7 @@ func New(cfg Config) *Targets {
 	ts.commits = commits{ts: ts, kick: make(chan struct{}, 1), by: map[rfs.TargetID]*hints{}}
 	ts.drops.by = map[rfs.TargetID]*[]wire.CommitEntry{}
 	ts.refusals.by = map[rfs.PoolID]refusal{}
+	ts.copies.added = make(chan struct{}, 1)
 	ts.copies.limit = min(maxCopies, cfg.Memory.Copies)
 	return ts
 }
@@ -164,6 +167,7 @@ func (ts *Targets) call(ctx context.Context, id rfs.TargetID, op wire.Op, hdr []
 	if p := seen.paceOf(op); p != nil {
 		began := time.Now()
 		p.begin(began)
+		pause.Signal(ts.used)
 		defer func() { p.end(began, err) }()
 	}
 	conn, err := ts.conn(ctx, id)
@@ -243,6 +247,7 @@ func (ts *Targets) report(id rfs.TargetID, err error) {
 		seen.reported = now
 	}
 	seen.mu.Unlock()
+	pause.Signal(ts.used)
 	if !due || ts.work.Ctx.Err() != nil {
 		return
 	}
