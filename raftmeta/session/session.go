@@ -122,6 +122,9 @@ func (c *Client) Session() rfs.SessionID { return c.service.Session() }
 // the session may have ended, so the client must not use cached data until the lease is renewed.
 func (c *Client) LeaseUntil() time.Time { return c.service.LeaseUntil() }
 
+// LeaseChanged returns a channel that is closed when LeaseUntil changes, or nil without a session.
+func (c *Client) LeaseChanged() <-chan struct{} { return c.service.LeaseChanged() }
+
 // CloseSession ends the session, which releases its open files and locks. It does nothing if there is no session.
 func (c *Client) CloseSession(ctx context.Context) error {
 	id := c.Session()

@@ -81,6 +81,7 @@ type Service struct {
 type lease struct {
 	session rfs.SessionID
 	until   time.Time
+	changed chan struct{} // closed when the lease is replaced
 }
 
 // ErrNoSession refuses a call that needs a session.
@@ -121,12 +122,16 @@ func (s *Service) Go(f func()) { s.wg.Go(f) }
 func (s *Service) Nonce() uint64 { return s.nonce }
 
 // BeginLease makes id the open session.
-func (s *Service) BeginLease(id rfs.SessionID, until time.Time) { s.lease.Store(&lease{id, until}) }
+func (s *Service) BeginLease(id rfs.SessionID, until time.Time) {
+	if l := s.lease.Swap(&lease{id, until, make(chan struct{})}); l != nil {
+		close(l.changed)
+	}
+}
 
 // RenewLease extends a session's lease, unless the session has ended. Only one goroutine may renew a session.
 func (s *Service) RenewLease(id rfs.SessionID, until time.Time) {
-	if l := s.lease.Load(); l != nil && l.session == id {
-		s.lease.CompareAndSwap(l, &lease{id, until})
+	if l := s.lease.Load(); l != nil && l.session == id && s.lease.CompareAndSwap(l, &lease{id, until, make(chan struct{})}) {
+		close(l.changed)
 	}
 }
 
@@ -134,7 +139,9 @@ func (s *Service) RenewLease(id rfs.SessionID, until time.Time) {
 func (s *Service) EndLease(id rfs.SessionID) {
 	s = s.first
 	for l := s.lease.Load(); l != nil && l.session == id; l = s.lease.Load() {
-		s.lease.CompareAndSwap(l, nil)
+		if s.lease.CompareAndSwap(l, nil) {
+			close(l.changed)
+		}
 	}
 }
 
@@ -152,6 +159,14 @@ func (s *Service) LeaseUntil() time.Time {
 		return l.until
 	}
 	return time.Time{}
+}
+
+// LeaseChanged returns a channel that is closed when the lease is renewed or ends; nil without a session.
+func (s *Service) LeaseChanged() <-chan struct{} {
+	if l := s.first.lease.Load(); l != nil {
+		return l.changed
+	}
+	return nil
 }
 
 // LeaseHolds reports whether the session is known to be alive. All its grants are valid only then.

@@ -103,3 +103,18 @@ func TestALeaseBelongsToOneSession(t *testing.T) {
 	s.EndLease(1)
 	want(2, early)
 }
+
+func TestEachChangeOfALeaseIsAnnounced(t *testing.T) {
+	s, until := New(Config{}), time.Unix(100, 0)
+	defer s.Close()
+	s.BeginLease(1, until)
+	for i, change := range []func(){func() { s.RenewLease(1, until) }, func() { s.BeginLease(2, until) }, func() { s.EndLease(2) }} {
+		changed := s.LeaseChanged()
+		change()
+		select {
+		case <-changed:
+		default:
+			t.Errorf("change %d was not announced", i)
+		}
+	}
+}
