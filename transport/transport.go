@@ -133,6 +133,7 @@ type Peer struct {
 	Session uint32      // rfs.SessionID of a client, 0 for a daemon
 	Addr    string      // for logs and errors
 	Carrier string      // "tcp", "unix", "rdma", ...
+	Key     string      // name of the peer's node key; "" for other keys
 }
 
 // Errors of connections.

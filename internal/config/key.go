@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/base/nodekey"
 	"rfs/internal/base/textfile"
 )
 
@@ -40,6 +41,14 @@ const (
 //	role = "member"
 //	made = "2026-05-04"
 //	key = "64 hexadecimal digits"
+//
+// A key file of version 3 belongs to one node. Releases before 0.5 refuse it. Each of its keys has the role "client",
+// and the id of a member key as its "parent", in 16 hexadecimal digits. The file has one more table:
+//
+//	[node]
+//	name = "node017"
+//	expires = 1800000000 # seconds since 1970; 0: never
+//	peers = ["64 hexadecimal digits"]
 type Identity struct {
 	ID   rfs.UUID
 	Keys []Key // keys of members first; keys of one role newest first
@@ -50,6 +59,7 @@ type Key struct {
 	Role   rfs.KeyRole
 	Made   string // day of creation; "" from a file of version 1
 	Secret []byte
+	Node   *nodekey.Info // nil unless it is a node key
 }
 
 // KeyRoles are the roles that a key can have.
@@ -62,20 +72,22 @@ func (k Key) Name() string {
 }
 
 // keyVersion is the newest version of a key file that this release reads.
-const keyVersion = 2
+const keyVersion = 3
 
-// keyFile is the content of the file. Version 1 has Key, version 2 has Keys.
+// keyFile is the content of the file. Version 1 has Key, version 2 has Keys, and version 3 also Node.
 type keyFile struct {
 	Version int        `toml:"version"`
 	ID      rfs.UUID   `toml:"id"`
 	Key     string     `toml:"key"`
 	Keys    []keyEntry `toml:"keys"`
+	Node    nodeEntry  `toml:"node"`
 }
 
 type keyEntry struct {
-	Role rfs.KeyRole `toml:"role"`
-	Made string      `toml:"made"`
-	Key  string      `toml:"key"`
+	Role   rfs.KeyRole `toml:"role"`
+	Made   string      `toml:"made"`
+	Parent string      `toml:"parent"`
+	Key    string      `toml:"key"`
 }
 
 // NewIdentity returns the identity of a new cluster, with one key.
@@ -84,11 +96,14 @@ func NewIdentity() Identity { return Identity{rfs.NewUUID(), []Key{newKey(rfs.Ke
 func newKey(role rfs.KeyRole, made string) Key {
 	secret := make([]byte, KeySize)
 	_, _ = rand.Read(secret) // never fails
-	return Key{role, made, secret}
+	return Key{Role: role, Made: made, Secret: secret}
 }
 
 // Add returns id with a new key of the role, which machines prefer to the older ones.
 func (id Identity) Add(role rfs.KeyRole, now time.Time) (Identity, Key, error) {
+	if id.node() != nil {
+		return id, Key{}, errors.New("it is the key of one node: add keys to the file of a server")
+	}
 	if len(id.Keys) == MaxKeys {
 		return id, Key{}, fmt.Errorf("there are %d keys already: retire one first", MaxKeys)
 	}
@@ -185,31 +200,52 @@ func parseKeys(b []byte) (id Identity, err error) {
 	}
 	id.ID = f.ID
 	for _, k := range f.Keys {
-		secret, err := hex.DecodeString(strings.TrimSpace(k.Key))
-		if err != nil || len(secret) != KeySize {
-			return id, fmt.Errorf("a key has %d digits", len(k.Key))
+		secret, err := parseSecret(k.Key)
+		if err != nil {
+			return id, err
 		}
 		if !slices.Contains(KeyRoles, k.Role) {
 			return id, fmt.Errorf("a key has the role %q: want one of %q", k.Role, KeyRoles)
 		}
-		id.Keys = append(id.Keys, Key{k.Role, k.Made, secret})
+		key := Key{Role: k.Role, Made: k.Made, Secret: secret}
+		if f.Version == 3 {
+			if key.Node, err = f.Node.infoOf(k); err != nil {
+				return id, err
+			}
+		}
+		id.Keys = append(id.Keys, key)
 	}
 	others := id.Keys
 	id.Keys = append(id.WithRole(rfs.KeyMember).Keys, slices.DeleteFunc(others, func(k Key) bool { return k.Role == rfs.KeyMember })...)
 	return id, nil
 }
 
+func parseSecret(text string) ([]byte, error) {
+	secret, err := hex.DecodeString(strings.TrimSpace(text))
+	if err != nil || len(secret) != KeySize {
+		return nil, fmt.Errorf("a key has %d digits", len(text))
+	}
+	return secret, nil
+}
+
 // text returns the content of the key file. A single member's key is written as version 1, which all releases read.
 func (id Identity) text() []byte {
+	if id.node() != nil {
+		return id.nodeText()
+	}
 	if len(id.Keys) == 1 && id.Keys[0].Role == rfs.KeyMember {
 		return fmt.Appendf(nil, "# The identity and key of an rfs cluster: whoever has it is a member.\nid = %q\nkey = \"%x\"\n", id.ID, id.Keys[0].Secret)
 	}
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "# The identity and keys of an rfs cluster. `rfsd cluster key --help` says how to change them.\nversion = 2\nid = %q\n", id.ID)
 	for _, k := range id.Keys {
-		fmt.Fprintf(&b, "\n[[keys]] # %s\nrole = %q\nmade = %q\nkey = \"%x\"\n", k.Name(), k.Role, k.Made, k.Secret)
+		b.WriteString(k.text())
 	}
 	return b.Bytes()
+}
+
+func (k Key) text() string {
+	return fmt.Sprintf("\n[[keys]] # %s\nrole = %q\nmade = %q\nkey = \"%x\"\n", k.Name(), k.Role, k.Made, k.Secret)
 }
 
 // Write writes the key file, which must not exist.

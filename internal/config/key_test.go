@@ -135,10 +135,10 @@ func TestKeyFileVersions(t *testing.T) {
 	if text := string(id.text()); strings.Contains(text, "version") {
 		t.Errorf("one key, which the first release could read, is written as\n%s", text)
 	}
-	if err := os.WriteFile(path, []byte("version = 3\nid = 'x'\nnews = 1\n"), 0o600); err != nil {
+	if err := os.WriteFile(path, []byte("version = 4\nid = 'x'\nnews = 1\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := ReadKey(path); err == nil || !strings.Contains(err.Error(), "version 3, and this rfs knows 2: upgrade") {
+	if _, err := ReadKey(path); err == nil || !strings.Contains(err.Error(), "version 4, and this rfs knows 3: upgrade") {
 		t.Errorf("a later version: %v", err)
 	}
 	if err := os.WriteFile(path, []byte("id = 'x'\nkey = 00ff00ff00ff\n"), 0o600); err != nil {

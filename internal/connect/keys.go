@@ -96,7 +96,7 @@ func (n *Network) reload(s *KeyFiles) error {
 
 func transportKeys(id config.Identity) (keys []tcp.Key) {
 	for _, k := range id.Keys {
-		keys = append(keys, tcp.Key{Secret: k.Secret, Role: k.Role})
+		keys = append(keys, tcp.Key{Secret: k.Secret, Role: k.Role, Node: k.Node})
 	}
 	return keys
 }

@@ -43,6 +43,7 @@ var sections = []section{
 	{"On disk: the cache of a mount", "", "internal/diskcache", ""},
 	{"On disk: the state of a sync both ways", "The file `.rfs-sync` in the top of each side. Golden bytes are in internal/tree/reconcile/format_test.go.", "internal/tree/reconcile", "magic"},
 	{"On disk: the key file", "", "internal/config", "Identity"},
+	{"Node keys", "", "internal/base/nodekey", ""},
 	{"On disk: a node's state directory", "", "node", "~The state directory of a node"},
 	{"On disk and on the wire: the map that a node keeps", "", "internal/keptmap", ""},
 	{"On disk and on the wire: the tenure of a target", "", "internal/tenure", ""},

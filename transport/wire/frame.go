@@ -28,7 +28,8 @@
 // Bodies, by type:
 //
 //	HELLO       major 2 | minor 2 | features 8 | cluster 16 | client nonce 16 | challenge 32 |
-//	            stream 2 | reserved 2 | name length 2 | name | with feature 4: 8 key ids of 8, unused ones 0
+//	            stream 2 | reserved 2 | name length 2 | name | with feature 4: 8 key ids of 8, unused ones 0 |
+//	            with features 4 and 8: the node key's expiry 8 | name length 2 | name
 //	ACK         major 2 | minor 2 | features 8 | cluster 16 | server nonce 16 | challenge 32 |
 //	            proof 32 | name length 2 | name
 //	READY       proof 32

@@ -29,6 +29,7 @@ var (
 	goldenHello = Hello{Major: 1, Minor: 2, Features: 0x0102030405060708, Cluster: filled[rfs.UUID](0x10),
 		Nonce: filled[rfs.UUID](0x20), Challenge: filled[[32]byte](0x30), Stream: 3, Name: "client-1"}
 	goldenKeys = Hello{Major: 1, Features: FeatureKeys, Name: "client-2", Keys: [MaxKeys]KeyID{filled[KeyID](0x70), filled[KeyID](0x80)}}
+	goldenNode = Hello{Major: 1, Features: FeatureKeys | FeatureNode, Keys: goldenKeys.Keys, KeyExpires: 0x01020304, KeyName: "n17"}
 	goldenAck  = Ack{Major: 1, Minor: 2, Features: 0x0102030405060708, Cluster: filled[rfs.UUID](0x10),
 		Nonce: filled[rfs.UUID](0x20), Challenge: filled[[32]byte](0x30), Proof: filled[[32]byte](0x60), Name: "node-1"}
 	goldenGoaway = Goaway{Major: 1, Minor: 2, Reason: ReasonVersion, Text: "run the same release"}
@@ -53,6 +54,7 @@ func TestFrameGolden(t *testing.T) {
 		"frame_header": put(HeaderSize, goldenHeader.Put),
 		"hello":        goldenHello.Append(nil),
 		"hello_keys":   goldenKeys.Append(nil),
+		"hello_node":   goldenNode.Append(nil),
 		"ack":          goldenAck.Append(nil),
 		"goaway":       goldenGoaway.Append(nil),
 		"req":          append(put(ReqHeaderSize, goldenReq.Put), "headeabc"...),
@@ -107,6 +109,15 @@ func TestFrameRoundTrips(t *testing.T) {
 	}
 	if err := hello.Parse(goldenKeys.Append(nil)[:100]); !errors.Is(err, ErrFrame) {
 		t.Errorf("a HELLO without its keys: %v", err)
+	}
+	node := goldenNode.Append(nil)
+	if err := hello.Parse(node); err != nil || hello != goldenNode {
+		t.Errorf("%+v, %v", hello, err)
+	}
+	for n := range node {
+		if err := hello.Parse(node[:n]); !errors.Is(err, ErrFrame) {
+			t.Errorf("%d bytes of a HELLO with a node key: %v", n, err)
+		}
 	}
 	var ack Ack
 	if err := ack.Parse(goldenAck.Append(nil)); err != nil || ack != goldenAck {
@@ -269,6 +280,7 @@ func FuzzHello(f *testing.F) {
 	f.Add(goldenHello.Append(nil))
 	f.Add((&Hello{}).Append(nil))
 	f.Add(goldenKeys.Append(nil))
+	f.Add(goldenNode.Append(nil))
 	f.Add((&Hello{Name: strings.Repeat("n", MaxPeerName)}).Append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var h, again Hello

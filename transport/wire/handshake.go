@@ -26,6 +26,7 @@ const (
 	FeatureQPair = 1 << 0 // the link can have a queue pair
 	FeatureBound = 1 << 1 // proofs cover a secret of the TLS connection
 	FeatureKeys  = 1 << 2 // the HELLO lists the client's keys
+	FeatureNode  = 1 << 3 // the client has a node key, and the HELLO lists its parents; only with FeatureKeys
 )
 
 // KeyID names a cluster key without revealing it.
@@ -41,6 +42,8 @@ type Hello struct {
 	Stream       uint16 // index of this link within the connection
 	Name         string
 	Keys         [MaxKeys]KeyID // with FeatureKeys: the client's keys, the preferred one first, then zeros
+	KeyExpires   int64          // with FeatureNode: seconds since 1970, or 0
+	KeyName      string         // with FeatureNode
 }
 
 // Append appends the encoded h to b.
@@ -57,6 +60,9 @@ func (h *Hello) Append(b []byte) []byte {
 	if h.Features&FeatureKeys != 0 {
 		for _, k := range h.Keys {
 			b = append(b, k[:]...)
+		}
+		if h.Features&FeatureNode != 0 {
+			b = appendName(le.AppendUint64(b, uint64(h.KeyExpires)), h.KeyName)
 		}
 	}
 	return b
@@ -81,7 +87,15 @@ func (h *Hello) Parse(b []byte) (err error) {
 	for i := range h.Keys {
 		h.Keys[i] = KeyID(rest[i*len(KeyID{}):])
 	}
-	return nil
+	if h.Features&FeatureNode == 0 {
+		return nil
+	}
+	if rest = rest[len(h.Keys)*len(KeyID{}):]; len(rest) < 10 {
+		return fmt.Errorf("%w: HELLO with %d bytes of a node key", ErrFrame, len(rest))
+	}
+	h.KeyExpires = int64(le.Uint64(rest))
+	h.KeyName, err = parseName(rest[8:])
+	return err
 }
 
 // Ack is the body of an ACK, in which the server proves that it has the key and challenges the client.

@@ -24,12 +24,10 @@ func (t *Transport) Derive(label string) (*Transport, error) {
 func (t *Transport) DeriveOver(label string, fabric Fabric) (*Transport, error) {
 	cfg, sec := t.cfg, t.security.Load()
 	cfg.Key, cfg.Keys, cfg.OnFailedSetUp, cfg.Streams, cfg.Fabric = nil, nil, nil, 1, fabric
-	for _, k := range *t.keys.Load() {
-		if k.Role != rfs.KeyScheduler {
-			m := hmac.New(sha256.New, k.Secret)
-			m.Write([]byte("rfs derived key\x00" + label))
-			cfg.Keys = append(cfg.Keys, Key{m.Sum(nil), rfs.KeyClient})
-		}
+	for _, secret := range t.keys.Load().peerSecrets() {
+		m := hmac.New(sha256.New, secret)
+		m.Write([]byte("rfs derived key\x00" + label))
+		cfg.Keys = append(cfg.Keys, Key{Secret: m.Sum(nil), Role: rfs.KeyClient})
 	}
 	if len(cfg.Keys) == 0 {
 		return nil, errors.New("tcp: links between clients need a cluster key")

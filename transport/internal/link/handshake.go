@@ -82,6 +82,10 @@ func (t *Transport) handshakeClient(nc net.Conn, nonce rfs.UUID, stream int, fea
 	}
 	for i, k := range keys {
 		hello.Keys[i] = k.id
+		if k.Node != nil {
+			hello.Features |= wire.FeatureNode
+			hello.KeyName, hello.KeyExpires = k.Node.Label.Name, k.Node.Label.Expires
+		}
 	}
 	_, _ = rand.Read(hello.Challenge[:])
 	helloBody := hello.Append(nil)
@@ -94,6 +98,9 @@ func (t *Transport) handshakeClient(nc net.Conn, nonce rfs.UUID, stream int, fea
 	}
 	if ack.Cluster != t.cfg.Cluster {
 		return 0, wire.KeyID{}, fmt.Errorf("%w: the server belongs to cluster %v, this process to %v: check the address and the cluster id", transport.ErrRefused, ack.Cluster, t.cfg.Cluster)
+	}
+	if hello.Features&^ack.Features&wire.FeatureNode != 0 {
+		return 0, wire.KeyID{}, fmt.Errorf("%w: the server's release knows no node keys: upgrade rfsd there", transport.ErrRefused)
 	}
 	p := newProofs(nc, helloBody, ack)
 	if len(keys) == 0 {
@@ -133,7 +140,11 @@ func (t *Transport) handshakeServer(nc net.Conn) (hello wire.Hello, key ownKey, 
 		return hello, key, nil, refuse(wire.ReasonCluster, "this server does not belong to cluster %v: check the address and the cluster id", hello.Cluster)
 	}
 	key, ok := t.keys.Load().common(&hello)
-	if !ok {
+	if hello.Features&wire.FeatureNode != 0 {
+		if key, err = t.nodeKey(&hello); err != nil {
+			return hello, key, nil, err
+		}
+	} else if !ok {
 		return hello, key, nil, refuse(wire.ReasonAuth, "the client has none of this server's cluster keys: copy the key file of the cluster to both")
 	}
 	if t.keys.Load().outdated(key) {
@@ -141,7 +152,7 @@ func (t *Transport) handshakeServer(nc net.Conn) (hello wire.Hello, key ownKey, 
 			t.cfg.Log.Info("transport: a peer does not have the newest cluster key yet", "peer", hello.Name, "from", nc.RemoteAddr(), "key", hex.EncodeToString(key.id[:4]))
 		}
 	}
-	ack := wire.Ack{Major: wire.Major, Minor: wire.Minor, Features: (qpFeature(t.qpMode("tcp") != qpNever) | wire.FeatureBound) & hello.Features,
+	ack := wire.Ack{Major: wire.Major, Minor: wire.Minor, Features: (qpFeature(t.qpMode("tcp") != qpNever) | wire.FeatureBound | wire.FeatureNode) & hello.Features,
 		Cluster: t.cfg.Cluster, Nonce: t.nonce, Name: t.cfg.Name}
 	_, _ = rand.Read(ack.Challenge[:])
 	p := newProofs(nc, helloBody, ack)

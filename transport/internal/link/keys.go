@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"rfs"
+	"rfs/internal/base/nodekey"
 	"rfs/transport/wire"
 )
 
@@ -13,6 +14,7 @@ import (
 type Key struct {
 	Secret []byte // at least 16 random bytes
 	Role   rfs.KeyRole
+	Node   *nodekey.Info // nil unless it is a node key; all keys of a process then have the same label
 }
 
 // ownKey is a Key of this process, with the id by which a HELLO lists it.
@@ -31,7 +33,11 @@ func newKeyring(keys []Key) (keyring, error) {
 		if len(k.Secret) < minKey {
 			return nil, fmt.Errorf("tcp: cluster key of %d bytes: want at least %d random ones", len(k.Secret), minKey)
 		}
-		ring = append(ring, ownKey{k, rfs.KeyID(k.Secret)})
+		id := rfs.KeyID(k.Secret)
+		if k.Node != nil {
+			id = k.Node.Parent
+		}
+		ring = append(ring, ownKey{k, id})
 	}
 	if len(ring) > wire.MaxKeys {
 		return nil, fmt.Errorf("tcp: %d cluster keys: at most %d", len(ring), wire.MaxKeys)
@@ -54,8 +60,9 @@ func (r keyring) find(id wire.KeyID) (ownKey, bool) {
 	return ownKey{}, false
 }
 
-// outdated reports whether there is a newer key of the same role.
+// outdated reports whether there is a newer key of the same role. A node key counts as its parent.
 func (r keyring) outdated(k ownKey) bool {
+	k, _ = r.find(k.id)
 	i := slices.IndexFunc(r, func(newer ownKey) bool { return newer.Role == k.Role })
 	return i >= 0 && r[i].id != k.id
 }

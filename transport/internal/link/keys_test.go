@@ -20,7 +20,9 @@ import (
 	"rfs/transport/wire"
 )
 
-func secret(fill byte, role rfs.KeyRole) Key { return Key{bytes.Repeat([]byte{fill}, 32), role} }
+func secret(fill byte, role rfs.KeyRole) Key {
+	return Key{Secret: bytes.Repeat([]byte{fill}, 32), Role: role}
+}
 
 func withKeys(keys ...Key) func(*Config) { return func(c *Config) { c.Key, c.Keys = nil, keys } }
 

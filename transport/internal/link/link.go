@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"rfs/internal/base/nodekey"
 	"rfs/transport/wire"
 )
 
@@ -26,8 +27,9 @@ type link struct {
 	unix   bool
 	peer   string // for logs and errors
 	ep     endpoint
-	stream int        // number of the link within its Conn
-	key    wire.KeyID // the cluster key of both ends
+	stream int           // number of the link within its Conn
+	key    wire.KeyID    // the cluster key of both ends
+	label  nodekey.Label // of the client's node key; only at the server's end
 
 	// These fields are used only at the client's end.
 	lane      *lane           // nil without a queue pair

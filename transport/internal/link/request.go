@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"rfs/internal/base/fair"
+	"rfs/internal/base/nodekey"
 	"rfs/internal/base/pause"
 	"rfs/internal/observe/trace"
 	"rfs/transport"
@@ -41,6 +42,7 @@ type request struct {
 	dstLen int
 	inline bool
 	peer   transport.Peer
+	label  nodekey.Label
 
 	mu          sync.Mutex
 	link        *link // the link on which the client awaits the reply; nil if it broke
@@ -85,6 +87,7 @@ func (r *request) begin(l *link, h *wire.FrameHeader, rh *wire.ReqHeader, rest [
 	r.hdrLen, r.srcLen, r.dstLen = int(rh.HeaderLen), int(rh.SrcLen), int(rh.DstLen)
 	r.inline = rh.InlineLen == rh.SrcLen
 	r.peer = transport.Peer{Node: r.s.name, Role: r.s.role, Session: uint32(h.Session), Addr: l.peer, Carrier: l.carrier()}
+	r.peer.Key, r.label = l.label.Name, l.label
 	r.link, r.attempt, r.lent = l, rh.Attempt, lent
 	r.isCancelled, r.replied, r.replying, r.pushed, r.replyLink, r.sending, r.copying, r.arrived = false, false, false, false, nil, false, false, false
 	r.turn.Key = keyOf(h)
@@ -117,6 +120,10 @@ func (r *request) run(h transport.Handler) {
 			_ = r.Reply(wire.StatusInternal, nil, nil, 0)
 		}
 	}()
+	if r.s.t.bars(r.label) {
+		r.turnAway()
+		return
+	}
 	if s, n := r.s, r.srcLen+r.dstLen; n > 0 {
 		defer s.demand.end(r.op, n)
 		if s.demand.begin(r.op, n) {

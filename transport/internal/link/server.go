@@ -107,7 +107,7 @@ func (s *server) serveConn(nc net.Conn) {
 		l.closeUnused()
 		return
 	}
-	l.key = key.id
+	l.key, l.label = key.id, labelOf(&hello)
 	sess, grant := s.t.attach(hello, key.Role, l)
 	l.ep = sess
 	l.sendGrant(grant)

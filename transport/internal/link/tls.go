@@ -62,7 +62,7 @@ func (t *Transport) secure(ctx context.Context, nc net.Conn, server bool, host s
 	return tc, nil
 }
 
-// outdated reports whether a server's link uses a key that has since been removed, or lacks TLS although TLS is now
+// outdated reports whether a server's link uses a key that is no longer valid, or lacks TLS although TLS is now
 // required. Only servers check this, because a client that closed its own last link would be taken for dead.
 func (l *link) outdated() bool {
 	if l.server == nil {
@@ -77,7 +77,7 @@ func (l *link) outdated() bool {
 		return false
 	}
 	_, ok := l.t.keys.Load().find(l.key)
-	return !ok
+	return !ok || l.t.bars(l.label)
 }
 
 // binding returns a secret that only the two ends of a TLS connection know (tls-exporter,

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"rfs"
+	"rfs/internal/base/nodekey"
 	"rfs/transport"
 	"rfs/transport/wire"
 )
@@ -16,6 +17,7 @@ type Transport struct {
 	epoch atomic.Uint32
 	keys  atomic.Pointer[keyring]
 
+	checkNode func(nodekey.Label) error // nil: node keys are refused
 	security  atomic.Pointer[security]
 	stats     counters
 	credits   credits
@@ -42,7 +44,7 @@ func New(cfg Config) (*Transport, error) {
 	}
 	cfg.setDefaults()
 	if len(cfg.Keys) == 0 && len(cfg.Key) > 0 {
-		cfg.Keys = []Key{{cfg.Key, rfs.KeyMember}}
+		cfg.Keys = []Key{{Secret: cfg.Key, Role: rfs.KeyMember}}
 	}
 	ring, err := newKeyring(cfg.Keys)
 	if err != nil {
