@@ -20,6 +20,9 @@ type checkedMeta struct {
 func (c checkedMeta) Map(ctx context.Context, min rfs.Epoch) (*placement.Map, error) {
 	m, err := c.Client.Map(ctx, min)
 	if err == nil {
+		m, err = c.bay.d.revokeAgain(ctx, m)
+	}
+	if err == nil {
 		err = c.bay.d.maps.Admit(ctx, m)
 	}
 	if err != nil {

@@ -139,6 +139,7 @@ func start(ctx context.Context, cfg config.Daemon, id config.Identity, log *slog
 		}
 		return d, err
 	}
+	d.acceptNodeKeys()
 	for _, l := range listeners {
 		d.serve(l)
 	}

@@ -27,6 +27,8 @@ type Map struct {
 	// or 0. It needs Version8.
 	RebuildWithin time.Duration
 	Removals      Removals
+	// RevokedKeys has the names of the revoked node keys, sorted. No transition removes one. It needs Version9.
+	RevokedKeys []string
 
 	targets *Numbers // positions in Targets; see Index
 	nodes   *Numbers

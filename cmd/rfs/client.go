@@ -13,7 +13,7 @@ import (
 
 func newClients(o *options) *cobra.Command {
 	c := &cobra.Command{
-		Use: "client", Short: "List clients, and end those of a dead node",
+		Use: "client", Short: "List and evict clients, and make and revoke their keys",
 		Example: "  rfs client ls\n  rfs client evict node17",
 	}
 	c.AddCommand(&cobra.Command{
@@ -21,7 +21,8 @@ func newClients(o *options) *cobra.Command {
 		Long: `List the sessions of all clients, with the numbers of their open files, directories and locks. "silent" is the
 time since the client's last message. A client that is silent for long is cut off or dead. Its session ends when its
 lease is over (meta.session_lease, 30 s by default), or at once with "rfs client evict".
-"version" shows which nodes still need "rfs mount --upgrade". It is empty for releases before 0.5.`,
+"version" shows which nodes still need "rfs mount --upgrade". It is empty for releases before 0.5.
+"key" is the name of a key from "rfs client key". It is empty for a shared key.`,
 		Example: "  rfs client ls\n  rfs client ls --json", Args: cli.Args(cobra.NoArgs),
 		RunE: listing(o, admin.ShowClients, func(ctx context.Context, cl *node.Cluster) ([]attr.SessionInfo, error) {
 			return cl.Meta.Sessions(ctx)
@@ -43,5 +44,6 @@ yet. Its mount returns errors until it is unmounted and mounted again.`,
 			return answer(o, c, found, err, admin.ShowEvicted)
 		}),
 	})
+	c.AddCommand(newClientKey(o), newClientRevoke(o), newClientRevoked(o))
 	return c
 }

@@ -49,4 +49,19 @@ func (s *story) clients() {
 		}
 	}
 	s.fails(cli.ExitNotFound, "rfs client ls", "client", "evict", fmt.Sprint(fs.Session()))
+	s.nodeKeys()
+}
+
+func (s *story) nodeKeys() {
+	dir := s.t.TempDir()
+	s.must("client", "key", "--dir", dir, "--ttl", "1d", "n1", "n2")
+	if id, err := config.ReadKey(dir + "/n2.key"); err != nil || id.Keys[0].Node.Label.Expires == 0 {
+		s.t.Errorf("the key is %+v, %v", id, err)
+	}
+	s.fails(cli.ExitCode(rfs.ErrExist), "another --dir", "client", "key", "--dir", dir, "n2")
+	s.must("client", "revoke", "n1")
+	if out := s.must("client", "revoked"); out != "n1\n" {
+		s.t.Errorf("revoked printed %q", out)
+	}
+	s.fails(1, "revoked for good", "client", "key", "--dir", dir, "n1")
 }

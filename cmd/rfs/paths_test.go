@@ -11,7 +11,7 @@ import (
 )
 
 // pathless has the commands whose arguments are no paths.
-var pathless = []string{"client evict", "node maintenance", "pool create", "pool rm", "job create", "job show", "job extend", "job end", "job limit",
+var pathless = []string{"client evict", "client key", "client revoke", "node maintenance", "pool create", "pool rm", "job create", "job show", "job extend", "job end", "job limit",
 	"job broadcast-node", "meta add", "meta remove", "meta group add", "meta group drain", "meta group rm", "net route", "ondemand node", "run", "target rm", "target drain", "target lost",
 	"target scrub", "trace", "meta lead"}
 

@@ -21,7 +21,7 @@ order. Daemons and mounts use it about ten seconds later. Then "retire" the old 
 Each key has a role. With a "member" key a machine can be a server of the cluster and change the cluster. With a
 "client" key it can only mount, copy files and show the cluster's state. "export --role client" writes a key file
 for compute nodes. A "scheduler" key is for a batch system that does not run as root: it allows "rfs job" and "rfs
-status", and gives no access to files.`
+status", and gives no access to files. "rfs client key" makes a key for each compute node.`
 
 func newKey() *cobra.Command {
 	c := &cobra.Command{
@@ -100,7 +100,7 @@ func newKeyRetire() *cobra.Command {
 		Use: "retire FILE KEY", Short: "Remove a key from a key file", Args: cli.Args(cobra.ExactArgs(2)),
 		Long: `Remove KEY, as "ls" shows it, from FILE. A server that gets this file ends all connections that use the key. Machines
 without another valid key are cut off until they get one. To find these machines first, search the servers' logs for
-"does not have the newest cluster key yet".`,
+"does not have the newest cluster key yet". The keys that "rfs client key" has derived from a member key end with it.`,
 		Example: "  rfsd cluster key ls /etc/rfs/cluster.key\n  rfsd cluster key retire /etc/rfs/cluster.key 5f0c77a1",
 		RunE: withKeys(func(c *cobra.Command, id config.Identity, args []string) error {
 			id, err := id.Retire(args[1])
@@ -137,6 +137,21 @@ type listedKey struct {
 	Key  string      `json:"key"`
 	Role rfs.KeyRole `json:"role"`
 	Made string      `json:"made,omitempty"`
+	// Only a node key has these.
+	Name    string    `json:"name,omitempty"`
+	Parent  string    `json:"parent,omitempty"`
+	Expires time.Time `json:"expires,omitzero"`
+}
+
+func listKey(k config.Key) listedKey {
+	l := listedKey{Key: k.Name(), Role: k.Role, Made: k.Made}
+	if n := k.Node; n != nil {
+		l.Name, l.Parent = n.Label.Name, fmt.Sprintf("%x", n.Parent[:4])
+		if n.Label.Expires != 0 {
+			l.Expires = time.Unix(n.Label.Expires, 0)
+		}
+	}
+	return l
 }
 
 func newKeyLs() *cobra.Command {
@@ -147,14 +162,21 @@ func newKeyLs() *cobra.Command {
 		RunE: withKeys(func(c *cobra.Command, id config.Identity, args []string) error {
 			keys := []listedKey{}
 			for _, k := range id.Keys {
-				keys = append(keys, listedKey{k.Name(), k.Role, k.Made})
+				keys = append(keys, listKey(k))
 			}
 			if asJSON {
 				return cli.JSON(c.OutOrStdout(), keys)
 			}
-			t := cli.Table(c.OutOrStdout(), "KEY", "ROLE", "MADE")
+			header := []any{"KEY", "ROLE", "MADE"}
+			if keys[0].Name != "" {
+				header = append(header, "NAME", "PARENT")
+			}
+			if !keys[0].Expires.IsZero() {
+				header = append(header, "EXPIRES")
+			}
+			t := cli.Table(c.OutOrStdout(), header...)
 			for _, k := range keys {
-				t.AppendRow([]any{k.Key, k.Role, k.Made})
+				t.AppendRow([]any{k.Key, k.Role, k.Made, k.Name, k.Parent, k.Expires.Format(time.DateTime)}[:len(header)])
 			}
 			t.Render()
 			return nil

@@ -161,6 +161,7 @@ func learnMap(ctx context.Context, out io.Writer, cfg config.Daemon, s *replica.
 	if len(silent) > 0 {
 		fmt.Fprintf(out, "these storage nodes sent no map:\n  %s\n", strings.Join(silent, "\n  "))
 		fmt.Fprintln(out, "a node with a newer map keeps its targets down until you recover again while it runs")
+		fmt.Fprintln(out, `keys whose revocation only these nodes know are valid until one returns: check "rfs client revoked"`)
 	}
 	return nil
 }

@@ -60,6 +60,9 @@ func (k *Keeper) current() Known {
 	return k.known
 }
 
+// Map returns the newest map, or nil in a new daemon.
+func (k *Keeper) Map() *placement.Map { return k.current().Map }
+
 // Check must succeed before a target registers, as each target has to after a recovery.
 func (k *Keeper) Check(ctx context.Context) error {
 	if m := k.current().Map; m == nil || !m.Has(placement.Version5) {

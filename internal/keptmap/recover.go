@@ -87,7 +87,7 @@ func fetch(ctx context.Context, tr transport.Transport, mem metapb.Arena, at rfs
 // all[0] is the map of the metadata.
 //
 // The newest map wins, unless it stems from a recovery that another map contradicts. That one wins then, provided that
-// no slot has moved since the recovery.
+// no slot has moved since the recovery. A key that any map revokes stays revoked.
 func Choose(all []Known) Known {
 	newest := slices.MaxFunc(all, byEpoch)
 	from, gaps, members := newest.Map, newest.Gaps, digest(newest.Map)
@@ -98,7 +98,11 @@ func Choose(all []Known) Known {
 		}
 	}
 	gap := Gap{ID: rfs.NewUUID(), After: from.Epoch, Members: append([]string{digest(from)}, corrected...)}
-	return Known{continued(from, newest.Map, max(from.Version, all[0].Map.Version)), append(slices.Clip(gaps), gap)}
+	m := continued(from, newest.Map, max(from.Version, all[0].Map.Version))
+	for i := 0; i < len(all) && m.Has(placement.Version9); i++ {
+		m.RevokedKeys = placement.RevokeKeys(m, all[i].Map.RevokedKeys).RevokedKeys
+	}
+	return Known{m, append(slices.Clip(gaps), gap)}
 }
 
 // Missed returns how many recoveries have happened of which all[0] does not know.

@@ -55,7 +55,7 @@ var rights = map[string]right{
 	"CreateJob": schedulers, "EndJob": schedulers, "ExtendJob": schedulers, "RateLimit": schedulers,
 	"SetQuota": members, "CreatePool": members, "DrainTarget": members, "RemoveTarget": members, "RemoveNode": members,
 	"Maintenance": members, "RebuildWithin": members, "AcceptLoss": members, "Repair": members, "ResetClock": members,
-	"RegisterNode": members, "RegisterTarget": members, "SlotSynced": members,
+	"RegisterNode": members, "RegisterTarget": members, "SlotSynced": members, "RevokeKeys": members,
 	"TargetState": members, "TargetSpace": members, "TargetsSynced": members, "MoveSlots": members, "RaiseVersion": members,
 	"Purged": members, "TrimSwept": members, "Recovered": members, "CountStep": members, "Repack": members, "RemoveFiles": members,
 

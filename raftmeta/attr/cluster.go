@@ -83,6 +83,8 @@ type SessionInfo struct {
 	Partial bool `json:"partial,omitempty"`
 	// Version is the client's release and commit. It is empty if the client or the leader is older than release 0.5.
 	Version string `json:"version,omitempty"`
+	// Key is the name of the client's node key. It is empty for other keys, and while Addr is.
+	Key string `json:"key,omitempty"`
 }
 
 // Member is a replica of the metadata service.

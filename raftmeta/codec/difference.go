@@ -23,6 +23,7 @@ type MapHistory struct {
 	pools  []rfs.Epoch
 	slots  [][]slotSince // by the pool's index in the map
 	gone   []departure
+	keys   rfs.Epoch // of Map.RevokedKeys
 
 	mu   sync.Mutex
 	made map[rfs.Epoch][]byte // cached differences to m, by the epoch of the earlier map
@@ -52,7 +53,7 @@ func NewMapHistory(m *placement.Map) *MapHistory {
 }
 
 func (h *MapHistory) begin(m *placement.Map) {
-	h.m, h.from, h.gone, h.made = m, m.Epoch, nil, nil
+	h.m, h.from, h.keys, h.gone, h.made = m, m.Epoch, m.Epoch, nil, nil
 	h.items, h.spaces = map[rfs.UUID]rfs.Epoch{}, map[rfs.TargetID]rfs.Epoch{}
 	for i := range m.Nodes {
 		h.items[m.Nodes[i].ID] = m.Epoch
@@ -80,6 +81,9 @@ func (h *MapHistory) Note(m *placement.Map) {
 		return
 	}
 	h.m, h.made = m, nil
+	if !shared(was.RevokedKeys, m.RevokedKeys) {
+		h.keys = m.Epoch
+	}
 	if !shared(was.Nodes, m.Nodes) {
 		h.noteNodes(was)
 	}
@@ -228,6 +232,9 @@ func (h *MapHistory) encode(from rfs.Epoch) []byte {
 	e.holders(m, func(i, j int) bool { return h.slots[i][j].changed > from })
 	e.U32(h.sum)
 	e.removals(m.Removals)
+	if h.keys > from {
+		e.revokedKeys(m)
+	}
 	return e
 }
 
@@ -306,6 +313,7 @@ func Advance(m *placement.Map, difference []byte) (*placement.Map, error) {
 	d.holders(&next)
 	sum := d.U32()
 	d.removals(&next)
+	d.revokedKeys(&next)
 	d.Rest() // fields of a later version
 	if err := d.End("difference of the cluster map"); err != nil {
 		return nil, err

@@ -7,13 +7,14 @@
 //
 //	map       version 1 | cluster 16 | epoch n | nodes n | targets n | pools n, the three each followed by what they
 //	          count | cluster version n (absent: 1) | from version 2 on: when targets went down | until when nodes are
-//	          in maintenance; the two times | settings | holders | removals | what later versions append
+//	          in maintenance; the two times | settings | holders | removals | revoked | what later versions append
 //	settings  from cluster version 8 on: the time for a rebuild n (ns; 0: none)
 //	holders   from cluster version 9 on, for each pool: number n, each: step from the slot before n | stale, a bit for
 //	          each position | flags 1 (1: forfeited, 2: forfeiting, 8: recovered) | epoch of the last forfeit 4, with
 //	          flag 4; slots that have none of these are left out
 //	removals  from cluster version 9 on, unless all are 0: "R" | closed pool 2 | since epoch n | of the removed pools:
 //	          highest id 2 | last forfeit n | sum of the ends of lost 8
+//	revoked   from cluster version 9 on, unless there are none: "K" | number n | name of a node key s, each, sorted
 //	node      id 16 | name s | domain s | network s | address s | local socket s | host id s
 //	target    id 16 | node 16 | name s | capacity 8 | used 8 | weight 8 (IEEE 754) | flags 1 (1: up, 2: draining,
 //	          4: lost) | since n
@@ -31,7 +32,7 @@
 //
 //	difference  version 1 | epoch of the earlier map n | epoch n | cluster version n | settings | gone n | id of a node
 //	            or target 16 x gone | nodes | targets | spaces | pools n | pool x pools | holders of these slots |
-//	            sum 4 | removals | what later versions append
+//	            sum 4 | removals | revoked, if it has changed | what later versions append
 //	nodes       number n, each: step n | node | in maintenance until n
 //	targets     number n, each: step n | target | down since n
 //	spaces      number n, each: step n | capacity n | used n; of targets that are as before but for these

@@ -2,6 +2,7 @@ package codec
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	"rfs"
@@ -49,6 +50,7 @@ func EncodeMap(m *placement.Map) []byte {
 	e.settings(m)
 	e.holders(m, func(int, int) bool { return true })
 	e.removals(m.Removals)
+	e.revokedKeys(m)
 	return e
 }
 
@@ -63,6 +65,19 @@ func (e *Encoder) removals(r placement.Removals) {
 		e.U16(uint16(r.Highest))
 		e.num(uint64(r.LastForfeit))
 		e.U64(r.Losses)
+	}
+}
+
+// revokedMark begins the optional Map.RevokedKeys of a map or a difference.
+const revokedMark = 'K'
+
+func (e *Encoder) revokedKeys(m *placement.Map) {
+	if len(m.RevokedKeys) > 0 {
+		e.U8(revokedMark)
+		e.num(uint64(len(m.RevokedKeys)))
+		for _, name := range m.RevokedKeys {
+			e.str(name)
+		}
 	}
 }
 
@@ -210,6 +225,7 @@ func DecodeMap(b []byte) (*placement.Map, error) {
 	d.settings(m)
 	d.holders(m)
 	d.removals(m)
+	d.revokedKeys(m)
 	d.Rest() // fields of a later version
 	if err := d.End("cluster map"); err != nil {
 		return nil, err
@@ -226,12 +242,25 @@ func (d *Decoder) settings(m *placement.Map) {
 
 func (d *Decoder) removals(m *placement.Map) {
 	m.Removals = placement.Removals{}
-	if r := &m.Removals; m.Has(placement.Version9) && len(d.b) > 0 && d.U8() == removalsMark {
+	if r := &m.Removals; m.Has(placement.Version9) && d.marked(removalsMark) {
 		r.Closed, r.ClosedAt = rfs.PoolID(d.U16()), d.epoch()
 		r.Highest, r.LastForfeit, r.Losses = rfs.PoolID(d.U16()), d.epoch(), d.U64()
 		d.Check(r.Closed == 0 || m.Pool(r.Closed) != nil)
 	}
 }
+
+func (d *Decoder) revokedKeys(m *placement.Map) {
+	if m.Has(placement.Version9) && d.marked(revokedMark) {
+		m.RevokedKeys = nil
+		for range d.count(1) {
+			m.RevokedKeys = append(m.RevokedKeys, d.str())
+		}
+		d.Check(slices.IsSorted(m.RevokedKeys))
+	}
+}
+
+// marked reads the next byte only if it is mark, and reports whether it was.
+func (d *Decoder) marked(mark uint8) bool { return len(d.b) > 0 && d.b[0] == mark && d.U8() == mark }
 
 func (d *Decoder) holders(m *placement.Map) {
 	for i := 0; i < len(m.Pools) && m.Has(placement.Version9) && !d.bad; i++ {

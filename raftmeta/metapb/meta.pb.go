@@ -258,6 +258,7 @@ type Command struct {
 	//	*Command_Repair
 	//	*Command_RebuildWithin
 	//	*Command_AcceptLoss
+	//	*Command_RevokeKeys
 	//	*Command_Purged
 	//	*Command_TrimSwept
 	//	*Command_Recovered
@@ -762,6 +763,15 @@ func (x *Command) GetAcceptLoss() *AcceptLoss {
 	return nil
 }
 
+func (x *Command) GetRevokeKeys() *RevokeKeys {
+	if x != nil {
+		if x, ok := x.Op.(*Command_RevokeKeys); ok {
+			return x.RevokeKeys
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetPurged() *Purged {
 	if x != nil {
 		if x, ok := x.Op.(*Command_Purged); ok {
@@ -1228,6 +1238,10 @@ type Command_AcceptLoss struct {
 	AcceptLoss *AcceptLoss `protobuf:"bytes,63,opt,name=accept_loss,json=acceptLoss,proto3,oneof"`
 }
 
+type Command_RevokeKeys struct {
+	RevokeKeys *RevokeKeys `protobuf:"bytes,47,opt,name=revoke_keys,json=revokeKeys,proto3,oneof"`
+}
+
 type Command_Purged struct {
 	Purged *Purged `protobuf:"bytes,64,opt,name=purged,proto3,oneof"`
 }
@@ -1441,6 +1455,8 @@ func (*Command_Repair) isCommand_Op() {}
 func (*Command_RebuildWithin) isCommand_Op() {}
 
 func (*Command_AcceptLoss) isCommand_Op() {}
+
+func (*Command_RevokeKeys) isCommand_Op() {}
 
 func (*Command_Purged) isCommand_Op() {}
 
@@ -5732,6 +5748,51 @@ func (*AcceptLoss) Descriptor() ([]byte, []int) {
 	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{66}
 }
 
+// RevokeKeys revokes the node keys with these names for good; since version 9.
+type RevokeKeys struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Names         []string               `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevokeKeys) Reset() {
+	*x = RevokeKeys{}
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevokeKeys) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevokeKeys) ProtoMessage() {}
+
+func (x *RevokeKeys) ProtoReflect() protoreflect.Message {
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevokeKeys.ProtoReflect.Descriptor instead.
+func (*RevokeKeys) Descriptor() ([]byte, []int) {
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
+}
+
+func (x *RevokeKeys) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
 // RebuildWithin sets the time from the failure of a target to the end of its rebuild.
 type RebuildWithin struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5742,7 +5803,7 @@ type RebuildWithin struct {
 
 func (x *RebuildWithin) Reset() {
 	*x = RebuildWithin{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5754,7 +5815,7 @@ func (x *RebuildWithin) String() string {
 func (*RebuildWithin) ProtoMessage() {}
 
 func (x *RebuildWithin) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[67]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5767,7 +5828,7 @@ func (x *RebuildWithin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebuildWithin.ProtoReflect.Descriptor instead.
 func (*RebuildWithin) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{67}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *RebuildWithin) GetLength() int64 {
@@ -5790,7 +5851,7 @@ type RaiseVersion struct {
 
 func (x *RaiseVersion) Reset() {
 	*x = RaiseVersion{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5802,7 +5863,7 @@ func (x *RaiseVersion) String() string {
 func (*RaiseVersion) ProtoMessage() {}
 
 func (x *RaiseVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[68]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5815,7 +5876,7 @@ func (x *RaiseVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseVersion.ProtoReflect.Descriptor instead.
 func (*RaiseVersion) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{68}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RaiseVersion) GetVersion() uint32 {
@@ -5872,7 +5933,7 @@ type Repair struct {
 
 func (x *Repair) Reset() {
 	*x = Repair{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5884,7 +5945,7 @@ func (x *Repair) String() string {
 func (*Repair) ProtoMessage() {}
 
 func (x *Repair) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[69]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5897,7 +5958,7 @@ func (x *Repair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Repair.ProtoReflect.Descriptor instead.
 func (*Repair) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{69}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Repair) GetInode() uint64 {
@@ -5987,7 +6048,7 @@ type Purged struct {
 
 func (x *Purged) Reset() {
 	*x = Purged{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5999,7 +6060,7 @@ func (x *Purged) String() string {
 func (*Purged) ProtoMessage() {}
 
 func (x *Purged) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[70]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6012,7 +6073,7 @@ func (x *Purged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purged.ProtoReflect.Descriptor instead.
 func (*Purged) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{70}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Purged) GetCursors() []*Cursor {
@@ -6033,7 +6094,7 @@ type Cursor struct {
 
 func (x *Cursor) Reset() {
 	*x = Cursor{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6045,7 +6106,7 @@ func (x *Cursor) String() string {
 func (*Cursor) ProtoMessage() {}
 
 func (x *Cursor) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[71]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6058,7 +6119,7 @@ func (x *Cursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cursor.ProtoReflect.Descriptor instead.
 func (*Cursor) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{71}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Cursor) GetTarget() []byte {
@@ -6092,7 +6153,7 @@ type TrimSwept struct {
 
 func (x *TrimSwept) Reset() {
 	*x = TrimSwept{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6104,7 +6165,7 @@ func (x *TrimSwept) String() string {
 func (*TrimSwept) ProtoMessage() {}
 
 func (x *TrimSwept) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[72]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6117,7 +6178,7 @@ func (x *TrimSwept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimSwept.ProtoReflect.Descriptor instead.
 func (*TrimSwept) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{72}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *TrimSwept) GetInode() uint64 {
@@ -6146,7 +6207,7 @@ type Recovered struct {
 
 func (x *Recovered) Reset() {
 	*x = Recovered{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6158,7 +6219,7 @@ func (x *Recovered) String() string {
 func (*Recovered) ProtoMessage() {}
 
 func (x *Recovered) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[73]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6171,7 +6232,7 @@ func (x *Recovered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovered.ProtoReflect.Descriptor instead.
 func (*Recovered) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{73}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Recovered) GetInode() uint64 {
@@ -6243,7 +6304,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6255,7 +6316,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[74]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6268,7 +6329,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{74}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Query) GetSession() uint32 {
@@ -6816,7 +6877,7 @@ type Queries struct {
 
 func (x *Queries) Reset() {
 	*x = Queries{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6828,7 +6889,7 @@ func (x *Queries) String() string {
 func (*Queries) ProtoMessage() {}
 
 func (x *Queries) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[75]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6841,7 +6902,7 @@ func (x *Queries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queries.ProtoReflect.Descriptor instead.
 func (*Queries) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{75}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Queries) GetAll() []*Query {
@@ -6863,7 +6924,7 @@ type ListTree struct {
 
 func (x *ListTree) Reset() {
 	*x = ListTree{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6875,7 +6936,7 @@ func (x *ListTree) String() string {
 func (*ListTree) ProtoMessage() {}
 
 func (x *ListTree) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[76]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6888,7 +6949,7 @@ func (x *ListTree) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTree.ProtoReflect.Descriptor instead.
 func (*ListTree) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{76}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ListTree) GetDirs() []uint64 {
@@ -6915,7 +6976,7 @@ type ListOwners struct {
 
 func (x *ListOwners) Reset() {
 	*x = ListOwners{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6927,7 +6988,7 @@ func (x *ListOwners) String() string {
 func (*ListOwners) ProtoMessage() {}
 
 func (x *ListOwners) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[77]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6940,7 +7001,7 @@ func (x *ListOwners) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOwners.ProtoReflect.Descriptor instead.
 func (*ListOwners) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{77}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ListOwners) GetFirst() uint32 {
@@ -6961,7 +7022,7 @@ type Untouched struct {
 
 func (x *Untouched) Reset() {
 	*x = Untouched{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6973,7 +7034,7 @@ func (x *Untouched) String() string {
 func (*Untouched) ProtoMessage() {}
 
 func (x *Untouched) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[78]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6986,7 +7047,7 @@ func (x *Untouched) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Untouched.ProtoReflect.Descriptor instead.
 func (*Untouched) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{78}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Untouched) GetInode() uint64 {
@@ -7025,7 +7086,7 @@ type UseRange struct {
 
 func (x *UseRange) Reset() {
 	*x = UseRange{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7037,7 +7098,7 @@ func (x *UseRange) String() string {
 func (*UseRange) ProtoMessage() {}
 
 func (x *UseRange) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[79]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7050,7 +7111,7 @@ func (x *UseRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseRange.ProtoReflect.Descriptor instead.
 func (*UseRange) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{79}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *UseRange) GetInode() uint64 {
@@ -7133,7 +7194,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7145,7 +7206,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[80]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7158,7 +7219,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{80}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Range) GetFrom() int64 {
@@ -7185,7 +7246,7 @@ type ListQuotas struct {
 
 func (x *ListQuotas) Reset() {
 	*x = ListQuotas{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7197,7 +7258,7 @@ func (x *ListQuotas) String() string {
 func (*ListQuotas) ProtoMessage() {}
 
 func (x *ListQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[81]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7210,7 +7271,7 @@ func (x *ListQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotas.ProtoReflect.Descriptor instead.
 func (*ListQuotas) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{81}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListQuotas) GetAccount() uint64 {
@@ -7234,7 +7295,7 @@ type Lookup struct {
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7246,7 +7307,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[82]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7259,7 +7320,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{82}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Lookup) GetParent() uint64 {
@@ -7307,7 +7368,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7319,7 +7380,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[83]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7332,7 +7393,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{83}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Claim) GetName() []byte {
@@ -7360,7 +7421,7 @@ type Getattr struct {
 
 func (x *Getattr) Reset() {
 	*x = Getattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7372,7 +7433,7 @@ func (x *Getattr) String() string {
 func (*Getattr) ProtoMessage() {}
 
 func (x *Getattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[84]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7385,7 +7446,7 @@ func (x *Getattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getattr.ProtoReflect.Descriptor instead.
 func (*Getattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{84}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Getattr) GetInode() uint64 {
@@ -7424,7 +7485,7 @@ type Readdir struct {
 
 func (x *Readdir) Reset() {
 	*x = Readdir{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7436,7 +7497,7 @@ func (x *Readdir) String() string {
 func (*Readdir) ProtoMessage() {}
 
 func (x *Readdir) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[85]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7449,7 +7510,7 @@ func (x *Readdir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readdir.ProtoReflect.Descriptor instead.
 func (*Readdir) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{85}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Readdir) GetInode() uint64 {
@@ -7510,7 +7571,7 @@ type Readlink struct {
 
 func (x *Readlink) Reset() {
 	*x = Readlink{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7522,7 +7583,7 @@ func (x *Readlink) String() string {
 func (*Readlink) ProtoMessage() {}
 
 func (x *Readlink) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[86]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7535,7 +7596,7 @@ func (x *Readlink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Readlink.ProtoReflect.Descriptor instead.
 func (*Readlink) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{86}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Readlink) GetInode() uint64 {
@@ -7555,7 +7616,7 @@ type Getxattr struct {
 
 func (x *Getxattr) Reset() {
 	*x = Getxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7567,7 +7628,7 @@ func (x *Getxattr) String() string {
 func (*Getxattr) ProtoMessage() {}
 
 func (x *Getxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[87]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7580,7 +7641,7 @@ func (x *Getxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Getxattr.ProtoReflect.Descriptor instead.
 func (*Getxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{87}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Getxattr) GetInode() uint64 {
@@ -7607,7 +7668,7 @@ type Listxattr struct {
 
 func (x *Listxattr) Reset() {
 	*x = Listxattr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7619,7 +7680,7 @@ func (x *Listxattr) String() string {
 func (*Listxattr) ProtoMessage() {}
 
 func (x *Listxattr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[88]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7632,7 +7693,7 @@ func (x *Listxattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listxattr.ProtoReflect.Descriptor instead.
 func (*Listxattr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{88}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Listxattr) GetInode() uint64 {
@@ -7659,7 +7720,7 @@ type TestLock struct {
 
 func (x *TestLock) Reset() {
 	*x = TestLock{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7671,7 +7732,7 @@ func (x *TestLock) String() string {
 func (*TestLock) ProtoMessage() {}
 
 func (x *TestLock) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[89]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7684,7 +7745,7 @@ func (x *TestLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestLock.ProtoReflect.Descriptor instead.
 func (*TestLock) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{89}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *TestLock) GetInode() uint64 {
@@ -7709,7 +7770,7 @@ type StatfsQuery struct {
 
 func (x *StatfsQuery) Reset() {
 	*x = StatfsQuery{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7721,7 +7782,7 @@ func (x *StatfsQuery) String() string {
 func (*StatfsQuery) ProtoMessage() {}
 
 func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[90]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7734,7 +7795,7 @@ func (x *StatfsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatfsQuery.ProtoReflect.Descriptor instead.
 func (*StatfsQuery) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{90}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
 }
 
 type GetMap struct {
@@ -7749,7 +7810,7 @@ type GetMap struct {
 
 func (x *GetMap) Reset() {
 	*x = GetMap{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7761,7 +7822,7 @@ func (x *GetMap) String() string {
 func (*GetMap) ProtoMessage() {}
 
 func (x *GetMap) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[91]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7774,7 +7835,7 @@ func (x *GetMap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMap.ProtoReflect.Descriptor instead.
 func (*GetMap) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{91}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *GetMap) GetMin() uint32 {
@@ -7816,7 +7877,7 @@ type EventDone struct {
 
 func (x *EventDone) Reset() {
 	*x = EventDone{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7828,7 +7889,7 @@ func (x *EventDone) String() string {
 func (*EventDone) ProtoMessage() {}
 
 func (x *EventDone) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[92]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7841,7 +7902,7 @@ func (x *EventDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventDone.ProtoReflect.Descriptor instead.
 func (*EventDone) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{92}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *EventDone) GetNumber() uint64 {
@@ -7874,7 +7935,7 @@ type Openers struct {
 
 func (x *Openers) Reset() {
 	*x = Openers{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7886,7 +7947,7 @@ func (x *Openers) String() string {
 func (*Openers) ProtoMessage() {}
 
 func (x *Openers) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[93]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7899,7 +7960,7 @@ func (x *Openers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Openers.ProtoReflect.Descriptor instead.
 func (*Openers) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{93}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Openers) GetInode() uint64 {
@@ -7918,7 +7979,7 @@ type ListSessions struct {
 
 func (x *ListSessions) Reset() {
 	*x = ListSessions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7930,7 +7991,7 @@ func (x *ListSessions) String() string {
 func (*ListSessions) ProtoMessage() {}
 
 func (x *ListSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[94]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7943,7 +8004,7 @@ func (x *ListSessions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessions.ProtoReflect.Descriptor instead.
 func (*ListSessions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{94}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ListSessions) GetFenced() bool {
@@ -7966,7 +8027,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7978,7 +8039,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[95]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7991,7 +8052,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{95}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Heartbeat) GetNode() []byte {
@@ -8047,7 +8108,7 @@ type TargetReport struct {
 
 func (x *TargetReport) Reset() {
 	*x = TargetReport{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8059,7 +8120,7 @@ func (x *TargetReport) String() string {
 func (*TargetReport) ProtoMessage() {}
 
 func (x *TargetReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[96]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8072,7 +8133,7 @@ func (x *TargetReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TargetReport.ProtoReflect.Descriptor instead.
 func (*TargetReport) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{96}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *TargetReport) GetTarget() []byte {
@@ -8156,7 +8217,7 @@ type ReportTarget struct {
 
 func (x *ReportTarget) Reset() {
 	*x = ReportTarget{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8168,7 +8229,7 @@ func (x *ReportTarget) String() string {
 func (*ReportTarget) ProtoMessage() {}
 
 func (x *ReportTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[97]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8181,7 +8242,7 @@ func (x *ReportTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTarget.ProtoReflect.Descriptor instead.
 func (*ReportTarget) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{97}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ReportTarget) GetTarget() []byte {
@@ -8284,7 +8345,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8296,7 +8357,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[98]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8309,7 +8370,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{98}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Response) GetStatus() uint32 {
@@ -8815,7 +8876,7 @@ type RangeLease struct {
 
 func (x *RangeLease) Reset() {
 	*x = RangeLease{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8827,7 +8888,7 @@ func (x *RangeLease) String() string {
 func (*RangeLease) ProtoMessage() {}
 
 func (x *RangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[99]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8840,7 +8901,7 @@ func (x *RangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeLease.ProtoReflect.Descriptor instead.
 func (*RangeLease) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{99}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *RangeLease) GetNumber() uint64 {
@@ -8886,7 +8947,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8898,7 +8959,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[100]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8911,7 +8972,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{100}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Quota) GetAccount() uint64 {
@@ -8968,13 +9029,14 @@ type SessionInfo struct {
 	Dirs          uint32                 `protobuf:"varint,7,opt,name=dirs,proto3" json:"dirs,omitempty"`       // delegated to it
 	Locks         uint32                 `protobuf:"varint,8,opt,name=locks,proto3" json:"locks,omitempty"`     // files that it has locked
 	Build         string                 `protobuf:"bytes,9,opt,name=build,proto3" json:"build,omitempty"`      // as in EventsRequest
+	Key           string                 `protobuf:"bytes,10,opt,name=key,proto3" json:"key,omitempty"`         // name of the node key of its last poll
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SessionInfo) Reset() {
 	*x = SessionInfo{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8986,7 +9048,7 @@ func (x *SessionInfo) String() string {
 func (*SessionInfo) ProtoMessage() {}
 
 func (x *SessionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[101]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8999,7 +9061,7 @@ func (x *SessionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionInfo.ProtoReflect.Descriptor instead.
 func (*SessionInfo) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{101}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SessionInfo) GetId() uint32 {
@@ -9065,6 +9127,13 @@ func (x *SessionInfo) GetBuild() string {
 	return ""
 }
 
+func (x *SessionInfo) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
 type Attr struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
@@ -9100,7 +9169,7 @@ type Attr struct {
 
 func (x *Attr) Reset() {
 	*x = Attr{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9112,7 +9181,7 @@ func (x *Attr) String() string {
 func (*Attr) ProtoMessage() {}
 
 func (x *Attr) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[102]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9125,7 +9194,7 @@ func (x *Attr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attr.ProtoReflect.Descriptor instead.
 func (*Attr) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{102}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Attr) GetInode() uint64 {
@@ -9331,7 +9400,7 @@ type Layout struct {
 
 func (x *Layout) Reset() {
 	*x = Layout{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9343,7 +9412,7 @@ func (x *Layout) String() string {
 func (*Layout) ProtoMessage() {}
 
 func (x *Layout) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[103]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9356,7 +9425,7 @@ func (x *Layout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Layout.ProtoReflect.Descriptor instead.
 func (*Layout) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{103}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Layout) GetPool() uint32 {
@@ -9412,7 +9481,7 @@ type Trim struct {
 
 func (x *Trim) Reset() {
 	*x = Trim{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9424,7 +9493,7 @@ func (x *Trim) String() string {
 func (*Trim) ProtoMessage() {}
 
 func (x *Trim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[104]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9437,7 +9506,7 @@ func (x *Trim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trim.ProtoReflect.Descriptor instead.
 func (*Trim) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{104}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Trim) GetSize() int64 {
@@ -9472,7 +9541,7 @@ type OpenResult struct {
 
 func (x *OpenResult) Reset() {
 	*x = OpenResult{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9484,7 +9553,7 @@ func (x *OpenResult) String() string {
 func (*OpenResult) ProtoMessage() {}
 
 func (x *OpenResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[105]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9497,7 +9566,7 @@ func (x *OpenResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenResult.ProtoReflect.Descriptor instead.
 func (*OpenResult) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{105}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *OpenResult) GetCache() uint32 {
@@ -9535,7 +9604,7 @@ type DirEntry struct {
 
 func (x *DirEntry) Reset() {
 	*x = DirEntry{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9547,7 +9616,7 @@ func (x *DirEntry) String() string {
 func (*DirEntry) ProtoMessage() {}
 
 func (x *DirEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[106]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9560,7 +9629,7 @@ func (x *DirEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirEntry.ProtoReflect.Descriptor instead.
 func (*DirEntry) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{106}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *DirEntry) GetName() []byte {
@@ -9616,7 +9685,7 @@ type Xattrs struct {
 
 func (x *Xattrs) Reset() {
 	*x = Xattrs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9628,7 +9697,7 @@ func (x *Xattrs) String() string {
 func (*Xattrs) ProtoMessage() {}
 
 func (x *Xattrs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[107]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9641,7 +9710,7 @@ func (x *Xattrs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Xattrs.ProtoReflect.Descriptor instead.
 func (*Xattrs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{107}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *Xattrs) GetNames() [][]byte {
@@ -9671,7 +9740,7 @@ type Opener struct {
 
 func (x *Opener) Reset() {
 	*x = Opener{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9683,7 +9752,7 @@ func (x *Opener) String() string {
 func (*Opener) ProtoMessage() {}
 
 func (x *Opener) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[108]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9696,7 +9765,7 @@ func (x *Opener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opener.ProtoReflect.Descriptor instead.
 func (*Opener) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{108}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Opener) GetSession() uint32 {
@@ -9748,7 +9817,7 @@ type Statfs struct {
 
 func (x *Statfs) Reset() {
 	*x = Statfs{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9760,7 +9829,7 @@ func (x *Statfs) String() string {
 func (*Statfs) ProtoMessage() {}
 
 func (x *Statfs) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[109]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9773,7 +9842,7 @@ func (x *Statfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Statfs.ProtoReflect.Descriptor instead.
 func (*Statfs) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{109}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *Statfs) GetCapacity() int64 {
@@ -9832,7 +9901,7 @@ type MapChunk struct {
 
 func (x *MapChunk) Reset() {
 	*x = MapChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9844,7 +9913,7 @@ func (x *MapChunk) String() string {
 func (*MapChunk) ProtoMessage() {}
 
 func (x *MapChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[110]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9857,7 +9926,7 @@ func (x *MapChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapChunk.ProtoReflect.Descriptor instead.
 func (*MapChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{110}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *MapChunk) GetEpoch() uint32 {
@@ -9920,7 +9989,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9932,7 +10001,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[111]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9945,7 +10014,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{111}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *HeartbeatReply) GetMapEpoch() uint32 {
@@ -10035,7 +10104,7 @@ type EventsRequest struct {
 
 func (x *EventsRequest) Reset() {
 	*x = EventsRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10047,7 +10116,7 @@ func (x *EventsRequest) String() string {
 func (*EventsRequest) ProtoMessage() {}
 
 func (x *EventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[112]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10060,7 +10129,7 @@ func (x *EventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventsRequest.ProtoReflect.Descriptor instead.
 func (*EventsRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{112}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *EventsRequest) GetCluster() []byte {
@@ -10189,7 +10258,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10201,7 +10270,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[113]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10214,7 +10283,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{113}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -10279,7 +10348,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10291,7 +10360,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[114]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10304,7 +10373,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{114}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *Recall) GetInode() uint64 {
@@ -10360,7 +10429,7 @@ type SizeWanted struct {
 
 func (x *SizeWanted) Reset() {
 	*x = SizeWanted{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10372,7 +10441,7 @@ func (x *SizeWanted) String() string {
 func (*SizeWanted) ProtoMessage() {}
 
 func (x *SizeWanted) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[115]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10385,7 +10454,7 @@ func (x *SizeWanted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizeWanted.ProtoReflect.Descriptor instead.
 func (*SizeWanted) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{115}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *SizeWanted) GetInode() uint64 {
@@ -10426,7 +10495,7 @@ type RaftBatch struct {
 
 func (x *RaftBatch) Reset() {
 	*x = RaftBatch{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10438,7 +10507,7 @@ func (x *RaftBatch) String() string {
 func (*RaftBatch) ProtoMessage() {}
 
 func (x *RaftBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[116]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10451,7 +10520,7 @@ func (x *RaftBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaftBatch.ProtoReflect.Descriptor instead.
 func (*RaftBatch) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{116}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *RaftBatch) GetCluster() []byte {
@@ -10534,7 +10603,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10546,7 +10615,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[117]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10559,7 +10628,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{117}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *SnapshotChunk) GetCluster() []byte {
@@ -10645,7 +10714,7 @@ type AdminRequest struct {
 
 func (x *AdminRequest) Reset() {
 	*x = AdminRequest{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10657,7 +10726,7 @@ func (x *AdminRequest) String() string {
 func (*AdminRequest) ProtoMessage() {}
 
 func (x *AdminRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[118]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10670,7 +10739,7 @@ func (x *AdminRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminRequest.ProtoReflect.Descriptor instead.
 func (*AdminRequest) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{118}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *AdminRequest) GetCluster() []byte {
@@ -10821,7 +10890,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10833,7 +10902,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[119]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10846,7 +10915,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{119}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Status) GetLeader() bool {
@@ -10877,7 +10946,7 @@ type Init struct {
 
 func (x *Init) Reset() {
 	*x = Init{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10889,7 +10958,7 @@ func (x *Init) String() string {
 func (*Init) ProtoMessage() {}
 
 func (x *Init) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[120]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10902,7 +10971,7 @@ func (x *Init) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Init.ProtoReflect.Descriptor instead.
 func (*Init) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{120}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Init) GetCluster() []byte {
@@ -10956,7 +11025,7 @@ type AddMember struct {
 
 func (x *AddMember) Reset() {
 	*x = AddMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10968,7 +11037,7 @@ func (x *AddMember) String() string {
 func (*AddMember) ProtoMessage() {}
 
 func (x *AddMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[121]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10981,7 +11050,7 @@ func (x *AddMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMember.ProtoReflect.Descriptor instead.
 func (*AddMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{121}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *AddMember) GetAddr() *Addr {
@@ -11000,7 +11069,7 @@ type RemoveMember struct {
 
 func (x *RemoveMember) Reset() {
 	*x = RemoveMember{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11012,7 +11081,7 @@ func (x *RemoveMember) String() string {
 func (*RemoveMember) ProtoMessage() {}
 
 func (x *RemoveMember) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[122]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11025,7 +11094,7 @@ func (x *RemoveMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMember.ProtoReflect.Descriptor instead.
 func (*RemoveMember) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{122}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *RemoveMember) GetId() uint64 {
@@ -11048,7 +11117,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11060,7 +11129,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[123]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11073,7 +11142,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{123}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *Backup) GetId() uint64 {
@@ -11116,7 +11185,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11128,7 +11197,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[124]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11141,7 +11210,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{124}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *Transfer) GetId() uint64 {
@@ -11175,7 +11244,7 @@ type Upgrade struct {
 
 func (x *Upgrade) Reset() {
 	*x = Upgrade{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11187,7 +11256,7 @@ func (x *Upgrade) String() string {
 func (*Upgrade) ProtoMessage() {}
 
 func (x *Upgrade) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[125]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11200,7 +11269,7 @@ func (x *Upgrade) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upgrade.ProtoReflect.Descriptor instead.
 func (*Upgrade) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{125}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Upgrade) GetForce() bool {
@@ -11222,7 +11291,7 @@ type Versions struct {
 
 func (x *Versions) Reset() {
 	*x = Versions{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11234,7 +11303,7 @@ func (x *Versions) String() string {
 func (*Versions) ProtoMessage() {}
 
 func (x *Versions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[126]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11247,7 +11316,7 @@ func (x *Versions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Versions.ProtoReflect.Descriptor instead.
 func (*Versions) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{126}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *Versions) GetCluster() uint32 {
@@ -11283,7 +11352,7 @@ type Participant struct {
 
 func (x *Participant) Reset() {
 	*x = Participant{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11295,7 +11364,7 @@ func (x *Participant) String() string {
 func (*Participant) ProtoMessage() {}
 
 func (x *Participant) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[127]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11308,7 +11377,7 @@ func (x *Participant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Participant.ProtoReflect.Descriptor instead.
 func (*Participant) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{127}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Participant) GetKind() string {
@@ -11350,7 +11419,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[128]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11362,7 +11431,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[128]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11375,7 +11444,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{128}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *Member) GetId() uint64 {
@@ -11446,7 +11515,7 @@ type ReplicaStatus struct {
 
 func (x *ReplicaStatus) Reset() {
 	*x = ReplicaStatus{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[129]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11458,7 +11527,7 @@ func (x *ReplicaStatus) String() string {
 func (*ReplicaStatus) ProtoMessage() {}
 
 func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[129]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11471,7 +11540,7 @@ func (x *ReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{129}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *ReplicaStatus) GetCluster() []byte {
@@ -11759,7 +11828,7 @@ type Borders struct {
 
 func (x *Borders) Reset() {
 	*x = Borders{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[130]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11771,7 +11840,7 @@ func (x *Borders) String() string {
 func (*Borders) ProtoMessage() {}
 
 func (x *Borders) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[130]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11784,7 +11853,7 @@ func (x *Borders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Borders.ProtoReflect.Descriptor instead.
 func (*Borders) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{130}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *Borders) GetGroup() uint32 {
@@ -11818,7 +11887,7 @@ type Border struct {
 
 func (x *Border) Reset() {
 	*x = Border{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[131]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11830,7 +11899,7 @@ func (x *Border) String() string {
 func (*Border) ProtoMessage() {}
 
 func (x *Border) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[131]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11843,7 +11912,7 @@ func (x *Border) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Border.ProtoReflect.Descriptor instead.
 func (*Border) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{131}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *Border) GetDir() uint64 {
@@ -11872,7 +11941,7 @@ type Way struct {
 
 func (x *Way) Reset() {
 	*x = Way{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[132]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11884,7 +11953,7 @@ func (x *Way) String() string {
 func (*Way) ProtoMessage() {}
 
 func (x *Way) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[132]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11897,7 +11966,7 @@ func (x *Way) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Way.ProtoReflect.Descriptor instead.
 func (*Way) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{132}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *Way) GetName() string {
@@ -11935,7 +12004,7 @@ type HoldUp struct {
 
 func (x *HoldUp) Reset() {
 	*x = HoldUp{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[133]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11947,7 +12016,7 @@ func (x *HoldUp) String() string {
 func (*HoldUp) ProtoMessage() {}
 
 func (x *HoldUp) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[133]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11960,7 +12029,7 @@ func (x *HoldUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldUp.ProtoReflect.Descriptor instead.
 func (*HoldUp) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{133}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *HoldUp) GetSession() uint32 {
@@ -12013,7 +12082,7 @@ type Rebuild struct {
 
 func (x *Rebuild) Reset() {
 	*x = Rebuild{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[134]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12025,7 +12094,7 @@ func (x *Rebuild) String() string {
 func (*Rebuild) ProtoMessage() {}
 
 func (x *Rebuild) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[134]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12038,7 +12107,7 @@ func (x *Rebuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rebuild.ProtoReflect.Descriptor instead.
 func (*Rebuild) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{134}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *Rebuild) GetLeft() uint64 {
@@ -12096,7 +12165,7 @@ type Balance struct {
 
 func (x *Balance) Reset() {
 	*x = Balance{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[135]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12108,7 +12177,7 @@ func (x *Balance) String() string {
 func (*Balance) ProtoMessage() {}
 
 func (x *Balance) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[135]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12121,7 +12190,7 @@ func (x *Balance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Balance.ProtoReflect.Descriptor instead.
 func (*Balance) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{135}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *Balance) GetLeft() uint64 {
@@ -12165,7 +12234,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[136]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12177,7 +12246,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_raftmeta_metapb_meta_proto_msgTypes[136]
+	mi := &file_raftmeta_metapb_meta_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12190,7 +12259,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{136}
+	return file_raftmeta_metapb_meta_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *Progress) GetId() uint64 {
@@ -12244,7 +12313,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\bLockWait\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x04R\x05nonce\x12\x19\n" +
-	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\x94!\n" +
+	"\bwait_seq\x18\x03 \x01(\x04R\awaitSeq\"\xcf!\n" +
 	"\aCommand\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x04R\x05nonce\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x10\n" +
@@ -12303,7 +12372,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06repair\x18= \x01(\v2\x12.rfs.metapb.RepairH\x00R\x06repair\x12B\n" +
 	"\x0erebuild_within\x18> \x01(\v2\x19.rfs.metapb.RebuildWithinH\x00R\rrebuildWithin\x129\n" +
 	"\vaccept_loss\x18? \x01(\v2\x16.rfs.metapb.AcceptLossH\x00R\n" +
-	"acceptLoss\x12,\n" +
+	"acceptLoss\x129\n" +
+	"\vrevoke_keys\x18/ \x01(\v2\x16.rfs.metapb.RevokeKeysH\x00R\n" +
+	"revokeKeys\x12,\n" +
 	"\x06purged\x18@ \x01(\v2\x12.rfs.metapb.PurgedH\x00R\x06purged\x126\n" +
 	"\n" +
 	"trim_swept\x18A \x01(\v2\x15.rfs.metapb.TrimSweptH\x00R\ttrimSwept\x125\n" +
@@ -12677,7 +12748,10 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06length\x18\x02 \x01(\x03R\x06length\x12\x14\n" +
 	"\x05until\x18\x03 \x01(\x03R\x05until\"\f\n" +
 	"\n" +
-	"AcceptLoss\"'\n" +
+	"AcceptLoss\"\"\n" +
+	"\n" +
+	"RevokeKeys\x12\x14\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\"'\n" +
 	"\rRebuildWithin\x12\x16\n" +
 	"\x06length\x18\x01 \x01(\x03R\x06length\"\x89\x01\n" +
 	"\fRaiseVersion\x12\x18\n" +
@@ -12944,7 +13018,7 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04used\x18\x03 \x01(\v2\x12.rfs.metapb.AmountR\x04used\x12\x1a\n" +
 	"\bcounting\x18\x04 \x01(\bR\bcounting\x12\x16\n" +
 	"\x06around\x18\x05 \x01(\x04R\x06around\x12\x12\n" +
-	"\x04path\x18\x06 \x01(\tR\x04path\"\xcd\x01\n" +
+	"\x04path\x18\x06 \x01(\tR\x04path\"\xdf\x01\n" +
 	"\vSessionInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -12954,7 +13028,9 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\awriting\x18\x06 \x01(\rR\awriting\x12\x12\n" +
 	"\x04dirs\x18\a \x01(\rR\x04dirs\x12\x14\n" +
 	"\x05locks\x18\b \x01(\rR\x05locks\x12\x14\n" +
-	"\x05build\x18\t \x01(\tR\x05build\"\xcd\x05\n" +
+	"\x05build\x18\t \x01(\tR\x05build\x12\x10\n" +
+	"\x03key\x18\n" +
+	" \x01(\tR\x03key\"\xcd\x05\n" +
 	"\x04Attr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
@@ -13241,7 +13317,7 @@ func file_raftmeta_metapb_meta_proto_rawDescGZIP() []byte {
 	return file_raftmeta_metapb_meta_proto_rawDescData
 }
 
-var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 137)
+var file_raftmeta_metapb_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 138)
 var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Request)(nil),         // 0: rfs.metapb.Request
 	(*LockWait)(nil),        // 1: rfs.metapb.LockWait
@@ -13310,127 +13386,128 @@ var file_raftmeta_metapb_meta_proto_goTypes = []any{
 	(*Move)(nil),            // 64: rfs.metapb.Move
 	(*Maintenance)(nil),     // 65: rfs.metapb.Maintenance
 	(*AcceptLoss)(nil),      // 66: rfs.metapb.AcceptLoss
-	(*RebuildWithin)(nil),   // 67: rfs.metapb.RebuildWithin
-	(*RaiseVersion)(nil),    // 68: rfs.metapb.RaiseVersion
-	(*Repair)(nil),          // 69: rfs.metapb.Repair
-	(*Purged)(nil),          // 70: rfs.metapb.Purged
-	(*Cursor)(nil),          // 71: rfs.metapb.Cursor
-	(*TrimSwept)(nil),       // 72: rfs.metapb.TrimSwept
-	(*Recovered)(nil),       // 73: rfs.metapb.Recovered
-	(*Query)(nil),           // 74: rfs.metapb.Query
-	(*Queries)(nil),         // 75: rfs.metapb.Queries
-	(*ListTree)(nil),        // 76: rfs.metapb.ListTree
-	(*ListOwners)(nil),      // 77: rfs.metapb.ListOwners
-	(*Untouched)(nil),       // 78: rfs.metapb.Untouched
-	(*UseRange)(nil),        // 79: rfs.metapb.UseRange
-	(*Range)(nil),           // 80: rfs.metapb.Range
-	(*ListQuotas)(nil),      // 81: rfs.metapb.ListQuotas
-	(*Lookup)(nil),          // 82: rfs.metapb.Lookup
-	(*Claim)(nil),           // 83: rfs.metapb.Claim
-	(*Getattr)(nil),         // 84: rfs.metapb.Getattr
-	(*Readdir)(nil),         // 85: rfs.metapb.Readdir
-	(*Readlink)(nil),        // 86: rfs.metapb.Readlink
-	(*Getxattr)(nil),        // 87: rfs.metapb.Getxattr
-	(*Listxattr)(nil),       // 88: rfs.metapb.Listxattr
-	(*TestLock)(nil),        // 89: rfs.metapb.TestLock
-	(*StatfsQuery)(nil),     // 90: rfs.metapb.StatfsQuery
-	(*GetMap)(nil),          // 91: rfs.metapb.GetMap
-	(*EventDone)(nil),       // 92: rfs.metapb.EventDone
-	(*Openers)(nil),         // 93: rfs.metapb.Openers
-	(*ListSessions)(nil),    // 94: rfs.metapb.ListSessions
-	(*Heartbeat)(nil),       // 95: rfs.metapb.Heartbeat
-	(*TargetReport)(nil),    // 96: rfs.metapb.TargetReport
-	(*ReportTarget)(nil),    // 97: rfs.metapb.ReportTarget
-	(*Response)(nil),        // 98: rfs.metapb.Response
-	(*RangeLease)(nil),      // 99: rfs.metapb.RangeLease
-	(*Quota)(nil),           // 100: rfs.metapb.Quota
-	(*SessionInfo)(nil),     // 101: rfs.metapb.SessionInfo
-	(*Attr)(nil),            // 102: rfs.metapb.Attr
-	(*Layout)(nil),          // 103: rfs.metapb.Layout
-	(*Trim)(nil),            // 104: rfs.metapb.Trim
-	(*OpenResult)(nil),      // 105: rfs.metapb.OpenResult
-	(*DirEntry)(nil),        // 106: rfs.metapb.DirEntry
-	(*Xattrs)(nil),          // 107: rfs.metapb.Xattrs
-	(*Opener)(nil),          // 108: rfs.metapb.Opener
-	(*Statfs)(nil),          // 109: rfs.metapb.Statfs
-	(*MapChunk)(nil),        // 110: rfs.metapb.MapChunk
-	(*HeartbeatReply)(nil),  // 111: rfs.metapb.HeartbeatReply
-	(*EventsRequest)(nil),   // 112: rfs.metapb.EventsRequest
-	(*Event)(nil),           // 113: rfs.metapb.Event
-	(*Recall)(nil),          // 114: rfs.metapb.Recall
-	(*SizeWanted)(nil),      // 115: rfs.metapb.SizeWanted
-	(*RaftBatch)(nil),       // 116: rfs.metapb.RaftBatch
-	(*SnapshotChunk)(nil),   // 117: rfs.metapb.SnapshotChunk
-	(*AdminRequest)(nil),    // 118: rfs.metapb.AdminRequest
-	(*Status)(nil),          // 119: rfs.metapb.Status
-	(*Init)(nil),            // 120: rfs.metapb.Init
-	(*AddMember)(nil),       // 121: rfs.metapb.AddMember
-	(*RemoveMember)(nil),    // 122: rfs.metapb.RemoveMember
-	(*Backup)(nil),          // 123: rfs.metapb.Backup
-	(*Transfer)(nil),        // 124: rfs.metapb.Transfer
-	(*Upgrade)(nil),         // 125: rfs.metapb.Upgrade
-	(*Versions)(nil),        // 126: rfs.metapb.Versions
-	(*Participant)(nil),     // 127: rfs.metapb.Participant
-	(*Member)(nil),          // 128: rfs.metapb.Member
-	(*ReplicaStatus)(nil),   // 129: rfs.metapb.ReplicaStatus
-	(*Borders)(nil),         // 130: rfs.metapb.Borders
-	(*Border)(nil),          // 131: rfs.metapb.Border
-	(*Way)(nil),             // 132: rfs.metapb.Way
-	(*HoldUp)(nil),          // 133: rfs.metapb.HoldUp
-	(*Rebuild)(nil),         // 134: rfs.metapb.Rebuild
-	(*Balance)(nil),         // 135: rfs.metapb.Balance
-	(*Progress)(nil),        // 136: rfs.metapb.Progress
-	(*CreateJob)(nil),       // 137: rfs.metapb.CreateJob
-	(*EndJob)(nil),          // 138: rfs.metapb.EndJob
-	(*ExtendJob)(nil),       // 139: rfs.metapb.ExtendJob
-	(*RemoveFiles)(nil),     // 140: rfs.metapb.RemoveFiles
-	(*RateLimit)(nil),       // 141: rfs.metapb.RateLimit
-	(*SubtreeCommand)(nil),  // 142: rfs.metapb.SubtreeCommand
-	(*AgeRule)(nil),         // 143: rfs.metapb.AgeRule
-	(*Expire)(nil),          // 144: rfs.metapb.Expire
-	(*FreeTrash)(nil),       // 145: rfs.metapb.FreeTrash
-	(*Tick)(nil),            // 146: rfs.metapb.Tick
-	(*Clone)(nil),           // 147: rfs.metapb.Clone
-	(*Unshare)(nil),         // 148: rfs.metapb.Unshare
-	(*EndPause)(nil),        // 149: rfs.metapb.EndPause
-	(*SnapshotsSynced)(nil), // 150: rfs.metapb.SnapshotsSynced
-	(*DropVersions)(nil),    // 151: rfs.metapb.DropVersions
-	(*Publish)(nil),         // 152: rfs.metapb.Publish
-	(*Record)(nil),          // 153: rfs.metapb.Record
-	(*StampHashes)(nil),     // 154: rfs.metapb.StampHashes
-	(*RecordHashes)(nil),    // 155: rfs.metapb.RecordHashes
-	(*SetStock)(nil),        // 156: rfs.metapb.SetStock
-	(*Freed)(nil),           // 157: rfs.metapb.Freed
-	(*NoteDamage)(nil),      // 158: rfs.metapb.NoteDamage
-	(*JudgeDamage)(nil),     // 159: rfs.metapb.JudgeDamage
-	(*Birth)(nil),           // 160: rfs.metapb.Birth
-	(*ListJobs)(nil),        // 161: rfs.metapb.ListJobs
-	(*TopJobs)(nil),         // 162: rfs.metapb.TopJobs
-	(*ListLimits)(nil),      // 163: rfs.metapb.ListLimits
-	(*GetExtents)(nil),      // 164: rfs.metapb.GetExtents
-	(*SubtreeQuery)(nil),    // 165: rfs.metapb.SubtreeQuery
-	(*ListRecords)(nil),     // 166: rfs.metapb.ListRecords
-	(*GetLeaves)(nil),       // 167: rfs.metapb.GetLeaves
-	(*GetStock)(nil),        // 168: rfs.metapb.GetStock
-	(*GetDoubt)(nil),        // 169: rfs.metapb.GetDoubt
-	(*ListDamage)(nil),      // 170: rfs.metapb.ListDamage
-	(*Job)(nil),             // 171: rfs.metapb.Job
-	(*JobLoad)(nil),         // 172: rfs.metapb.JobLoad
-	(*Period)(nil),          // 173: rfs.metapb.Period
-	(*SlowOp)(nil),          // 174: rfs.metapb.SlowOp
-	(*SubtreeReply)(nil),    // 175: rfs.metapb.SubtreeReply
-	(*Extents)(nil),         // 176: rfs.metapb.Extents
-	(*Stock)(nil),           // 177: rfs.metapb.Stock
-	(*Damage)(nil),          // 178: rfs.metapb.Damage
-	(*Shared)(nil),          // 179: rfs.metapb.Shared
-	(*OpCount)(nil),         // 180: rfs.metapb.OpCount
-	(*Flow)(nil),            // 181: rfs.metapb.Flow
-	(*ListSlowOps)(nil),     // 182: rfs.metapb.ListSlowOps
-	(*Census)(nil),          // 183: rfs.metapb.Census
+	(*RevokeKeys)(nil),      // 67: rfs.metapb.RevokeKeys
+	(*RebuildWithin)(nil),   // 68: rfs.metapb.RebuildWithin
+	(*RaiseVersion)(nil),    // 69: rfs.metapb.RaiseVersion
+	(*Repair)(nil),          // 70: rfs.metapb.Repair
+	(*Purged)(nil),          // 71: rfs.metapb.Purged
+	(*Cursor)(nil),          // 72: rfs.metapb.Cursor
+	(*TrimSwept)(nil),       // 73: rfs.metapb.TrimSwept
+	(*Recovered)(nil),       // 74: rfs.metapb.Recovered
+	(*Query)(nil),           // 75: rfs.metapb.Query
+	(*Queries)(nil),         // 76: rfs.metapb.Queries
+	(*ListTree)(nil),        // 77: rfs.metapb.ListTree
+	(*ListOwners)(nil),      // 78: rfs.metapb.ListOwners
+	(*Untouched)(nil),       // 79: rfs.metapb.Untouched
+	(*UseRange)(nil),        // 80: rfs.metapb.UseRange
+	(*Range)(nil),           // 81: rfs.metapb.Range
+	(*ListQuotas)(nil),      // 82: rfs.metapb.ListQuotas
+	(*Lookup)(nil),          // 83: rfs.metapb.Lookup
+	(*Claim)(nil),           // 84: rfs.metapb.Claim
+	(*Getattr)(nil),         // 85: rfs.metapb.Getattr
+	(*Readdir)(nil),         // 86: rfs.metapb.Readdir
+	(*Readlink)(nil),        // 87: rfs.metapb.Readlink
+	(*Getxattr)(nil),        // 88: rfs.metapb.Getxattr
+	(*Listxattr)(nil),       // 89: rfs.metapb.Listxattr
+	(*TestLock)(nil),        // 90: rfs.metapb.TestLock
+	(*StatfsQuery)(nil),     // 91: rfs.metapb.StatfsQuery
+	(*GetMap)(nil),          // 92: rfs.metapb.GetMap
+	(*EventDone)(nil),       // 93: rfs.metapb.EventDone
+	(*Openers)(nil),         // 94: rfs.metapb.Openers
+	(*ListSessions)(nil),    // 95: rfs.metapb.ListSessions
+	(*Heartbeat)(nil),       // 96: rfs.metapb.Heartbeat
+	(*TargetReport)(nil),    // 97: rfs.metapb.TargetReport
+	(*ReportTarget)(nil),    // 98: rfs.metapb.ReportTarget
+	(*Response)(nil),        // 99: rfs.metapb.Response
+	(*RangeLease)(nil),      // 100: rfs.metapb.RangeLease
+	(*Quota)(nil),           // 101: rfs.metapb.Quota
+	(*SessionInfo)(nil),     // 102: rfs.metapb.SessionInfo
+	(*Attr)(nil),            // 103: rfs.metapb.Attr
+	(*Layout)(nil),          // 104: rfs.metapb.Layout
+	(*Trim)(nil),            // 105: rfs.metapb.Trim
+	(*OpenResult)(nil),      // 106: rfs.metapb.OpenResult
+	(*DirEntry)(nil),        // 107: rfs.metapb.DirEntry
+	(*Xattrs)(nil),          // 108: rfs.metapb.Xattrs
+	(*Opener)(nil),          // 109: rfs.metapb.Opener
+	(*Statfs)(nil),          // 110: rfs.metapb.Statfs
+	(*MapChunk)(nil),        // 111: rfs.metapb.MapChunk
+	(*HeartbeatReply)(nil),  // 112: rfs.metapb.HeartbeatReply
+	(*EventsRequest)(nil),   // 113: rfs.metapb.EventsRequest
+	(*Event)(nil),           // 114: rfs.metapb.Event
+	(*Recall)(nil),          // 115: rfs.metapb.Recall
+	(*SizeWanted)(nil),      // 116: rfs.metapb.SizeWanted
+	(*RaftBatch)(nil),       // 117: rfs.metapb.RaftBatch
+	(*SnapshotChunk)(nil),   // 118: rfs.metapb.SnapshotChunk
+	(*AdminRequest)(nil),    // 119: rfs.metapb.AdminRequest
+	(*Status)(nil),          // 120: rfs.metapb.Status
+	(*Init)(nil),            // 121: rfs.metapb.Init
+	(*AddMember)(nil),       // 122: rfs.metapb.AddMember
+	(*RemoveMember)(nil),    // 123: rfs.metapb.RemoveMember
+	(*Backup)(nil),          // 124: rfs.metapb.Backup
+	(*Transfer)(nil),        // 125: rfs.metapb.Transfer
+	(*Upgrade)(nil),         // 126: rfs.metapb.Upgrade
+	(*Versions)(nil),        // 127: rfs.metapb.Versions
+	(*Participant)(nil),     // 128: rfs.metapb.Participant
+	(*Member)(nil),          // 129: rfs.metapb.Member
+	(*ReplicaStatus)(nil),   // 130: rfs.metapb.ReplicaStatus
+	(*Borders)(nil),         // 131: rfs.metapb.Borders
+	(*Border)(nil),          // 132: rfs.metapb.Border
+	(*Way)(nil),             // 133: rfs.metapb.Way
+	(*HoldUp)(nil),          // 134: rfs.metapb.HoldUp
+	(*Rebuild)(nil),         // 135: rfs.metapb.Rebuild
+	(*Balance)(nil),         // 136: rfs.metapb.Balance
+	(*Progress)(nil),        // 137: rfs.metapb.Progress
+	(*CreateJob)(nil),       // 138: rfs.metapb.CreateJob
+	(*EndJob)(nil),          // 139: rfs.metapb.EndJob
+	(*ExtendJob)(nil),       // 140: rfs.metapb.ExtendJob
+	(*RemoveFiles)(nil),     // 141: rfs.metapb.RemoveFiles
+	(*RateLimit)(nil),       // 142: rfs.metapb.RateLimit
+	(*SubtreeCommand)(nil),  // 143: rfs.metapb.SubtreeCommand
+	(*AgeRule)(nil),         // 144: rfs.metapb.AgeRule
+	(*Expire)(nil),          // 145: rfs.metapb.Expire
+	(*FreeTrash)(nil),       // 146: rfs.metapb.FreeTrash
+	(*Tick)(nil),            // 147: rfs.metapb.Tick
+	(*Clone)(nil),           // 148: rfs.metapb.Clone
+	(*Unshare)(nil),         // 149: rfs.metapb.Unshare
+	(*EndPause)(nil),        // 150: rfs.metapb.EndPause
+	(*SnapshotsSynced)(nil), // 151: rfs.metapb.SnapshotsSynced
+	(*DropVersions)(nil),    // 152: rfs.metapb.DropVersions
+	(*Publish)(nil),         // 153: rfs.metapb.Publish
+	(*Record)(nil),          // 154: rfs.metapb.Record
+	(*StampHashes)(nil),     // 155: rfs.metapb.StampHashes
+	(*RecordHashes)(nil),    // 156: rfs.metapb.RecordHashes
+	(*SetStock)(nil),        // 157: rfs.metapb.SetStock
+	(*Freed)(nil),           // 158: rfs.metapb.Freed
+	(*NoteDamage)(nil),      // 159: rfs.metapb.NoteDamage
+	(*JudgeDamage)(nil),     // 160: rfs.metapb.JudgeDamage
+	(*Birth)(nil),           // 161: rfs.metapb.Birth
+	(*ListJobs)(nil),        // 162: rfs.metapb.ListJobs
+	(*TopJobs)(nil),         // 163: rfs.metapb.TopJobs
+	(*ListLimits)(nil),      // 164: rfs.metapb.ListLimits
+	(*GetExtents)(nil),      // 165: rfs.metapb.GetExtents
+	(*SubtreeQuery)(nil),    // 166: rfs.metapb.SubtreeQuery
+	(*ListRecords)(nil),     // 167: rfs.metapb.ListRecords
+	(*GetLeaves)(nil),       // 168: rfs.metapb.GetLeaves
+	(*GetStock)(nil),        // 169: rfs.metapb.GetStock
+	(*GetDoubt)(nil),        // 170: rfs.metapb.GetDoubt
+	(*ListDamage)(nil),      // 171: rfs.metapb.ListDamage
+	(*Job)(nil),             // 172: rfs.metapb.Job
+	(*JobLoad)(nil),         // 173: rfs.metapb.JobLoad
+	(*Period)(nil),          // 174: rfs.metapb.Period
+	(*SlowOp)(nil),          // 175: rfs.metapb.SlowOp
+	(*SubtreeReply)(nil),    // 176: rfs.metapb.SubtreeReply
+	(*Extents)(nil),         // 177: rfs.metapb.Extents
+	(*Stock)(nil),           // 178: rfs.metapb.Stock
+	(*Damage)(nil),          // 179: rfs.metapb.Damage
+	(*Shared)(nil),          // 180: rfs.metapb.Shared
+	(*OpCount)(nil),         // 181: rfs.metapb.OpCount
+	(*Flow)(nil),            // 182: rfs.metapb.Flow
+	(*ListSlowOps)(nil),     // 183: rfs.metapb.ListSlowOps
+	(*Census)(nil),          // 184: rfs.metapb.Census
 }
 var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	2,   // 0: rfs.metapb.Request.command:type_name -> rfs.metapb.Command
-	74,  // 1: rfs.metapb.Request.query:type_name -> rfs.metapb.Query
+	75,  // 1: rfs.metapb.Request.query:type_name -> rfs.metapb.Query
 	1,   // 2: rfs.metapb.Request.wait:type_name -> rfs.metapb.LockWait
 	6,   // 3: rfs.metapb.Command.cleared:type_name -> rfs.metapb.Cleared
 	9,   // 4: rfs.metapb.Command.open_session:type_name -> rfs.metapb.OpenSession
@@ -13465,196 +13542,197 @@ var file_raftmeta_metapb_meta_proto_depIdxs = []int32{
 	60,  // 33: rfs.metapb.Command.drain_target:type_name -> rfs.metapb.DrainTarget
 	61,  // 34: rfs.metapb.Command.remove_target:type_name -> rfs.metapb.RemoveTarget
 	62,  // 35: rfs.metapb.Command.remove_node:type_name -> rfs.metapb.RemoveNode
-	68,  // 36: rfs.metapb.Command.raise_version:type_name -> rfs.metapb.RaiseVersion
+	69,  // 36: rfs.metapb.Command.raise_version:type_name -> rfs.metapb.RaiseVersion
 	63,  // 37: rfs.metapb.Command.move_slots:type_name -> rfs.metapb.MoveSlots
 	65,  // 38: rfs.metapb.Command.maintenance:type_name -> rfs.metapb.Maintenance
 	57,  // 39: rfs.metapb.Command.targets_synced:type_name -> rfs.metapb.TargetsSynced
-	69,  // 40: rfs.metapb.Command.repair:type_name -> rfs.metapb.Repair
-	67,  // 41: rfs.metapb.Command.rebuild_within:type_name -> rfs.metapb.RebuildWithin
+	70,  // 40: rfs.metapb.Command.repair:type_name -> rfs.metapb.Repair
+	68,  // 41: rfs.metapb.Command.rebuild_within:type_name -> rfs.metapb.RebuildWithin
 	66,  // 42: rfs.metapb.Command.accept_loss:type_name -> rfs.metapb.AcceptLoss
-	70,  // 43: rfs.metapb.Command.purged:type_name -> rfs.metapb.Purged
-	72,  // 44: rfs.metapb.Command.trim_swept:type_name -> rfs.metapb.TrimSwept
-	73,  // 45: rfs.metapb.Command.recovered:type_name -> rfs.metapb.Recovered
-	7,   // 46: rfs.metapb.Command.reset_clock:type_name -> rfs.metapb.ResetClock
-	47,  // 47: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
-	29,  // 48: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
-	137, // 49: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
-	138, // 50: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
-	139, // 51: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
-	140, // 52: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
-	141, // 53: rfs.metapb.Command.set_limit:type_name -> rfs.metapb.RateLimit
-	142, // 54: rfs.metapb.Command.subtree:type_name -> rfs.metapb.SubtreeCommand
-	143, // 55: rfs.metapb.Command.age_rule:type_name -> rfs.metapb.AgeRule
-	144, // 56: rfs.metapb.Command.expire:type_name -> rfs.metapb.Expire
-	145, // 57: rfs.metapb.Command.free_trash:type_name -> rfs.metapb.FreeTrash
-	146, // 58: rfs.metapb.Command.tick:type_name -> rfs.metapb.Tick
-	8,   // 59: rfs.metapb.Command.note_names:type_name -> rfs.metapb.NoteNames
-	147, // 60: rfs.metapb.Command.clone:type_name -> rfs.metapb.Clone
-	148, // 61: rfs.metapb.Command.unshare:type_name -> rfs.metapb.Unshare
-	149, // 62: rfs.metapb.Command.end_pause:type_name -> rfs.metapb.EndPause
-	150, // 63: rfs.metapb.Command.snapshots_synced:type_name -> rfs.metapb.SnapshotsSynced
-	151, // 64: rfs.metapb.Command.drop_versions:type_name -> rfs.metapb.DropVersions
-	152, // 65: rfs.metapb.Command.publish:type_name -> rfs.metapb.Publish
-	153, // 66: rfs.metapb.Command.record:type_name -> rfs.metapb.Record
-	154, // 67: rfs.metapb.Command.stamp_hashes:type_name -> rfs.metapb.StampHashes
-	155, // 68: rfs.metapb.Command.record_hashes:type_name -> rfs.metapb.RecordHashes
-	156, // 69: rfs.metapb.Command.set_stock:type_name -> rfs.metapb.SetStock
-	157, // 70: rfs.metapb.Command.freed:type_name -> rfs.metapb.Freed
-	39,  // 71: rfs.metapb.Command.adopt:type_name -> rfs.metapb.Adopt
-	23,  // 72: rfs.metapb.Command.note_loss:type_name -> rfs.metapb.NoteLoss
-	25,  // 73: rfs.metapb.Command.flushed:type_name -> rfs.metapb.Flushed
-	158, // 74: rfs.metapb.Command.note_damage:type_name -> rfs.metapb.NoteDamage
-	159, // 75: rfs.metapb.Command.judge_damage:type_name -> rfs.metapb.JudgeDamage
-	3,   // 76: rfs.metapb.Command.group:type_name -> rfs.metapb.GroupCommand
-	12,  // 77: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
-	21,  // 78: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
-	2,   // 79: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
-	12,  // 80: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
-	160, // 81: rfs.metapb.Mknod.birth:type_name -> rfs.metapb.Birth
-	13,  // 82: rfs.metapb.Rename.whiteout:type_name -> rfs.metapb.Mknod
-	49,  // 83: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
-	21,  // 84: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
-	20,  // 85: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
-	21,  // 86: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
-	31,  // 87: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
-	27,  // 88: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
-	26,  // 89: rfs.metapb.Flushed.probed:type_name -> rfs.metapb.Probed
-	30,  // 90: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
-	49,  // 91: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
-	37,  // 92: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
-	48,  // 93: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
-	48,  // 94: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
-	48,  // 95: rfs.metapb.Adopt.locks:type_name -> rfs.metapb.LockSpec
-	2,   // 96: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
-	45,  // 97: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
-	45,  // 98: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
-	50,  // 99: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
-	55,  // 100: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
-	58,  // 101: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
-	56,  // 102: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
-	64,  // 103: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
-	103, // 104: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
-	71,  // 105: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
-	49,  // 106: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
-	82,  // 107: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
-	84,  // 108: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
-	85,  // 109: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
-	86,  // 110: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
-	87,  // 111: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
-	88,  // 112: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
-	89,  // 113: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
-	90,  // 114: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
-	91,  // 115: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
-	92,  // 116: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
-	95,  // 117: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
-	97,  // 118: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
-	93,  // 119: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
-	94,  // 120: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
-	81,  // 121: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
-	161, // 122: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
-	162, // 123: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
-	163, // 124: rfs.metapb.Query.list_limits:type_name -> rfs.metapb.ListLimits
-	79,  // 125: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
-	78,  // 126: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
-	77,  // 127: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
-	75,  // 128: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
-	76,  // 129: rfs.metapb.Query.list_tree:type_name -> rfs.metapb.ListTree
-	164, // 130: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
-	165, // 131: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
-	166, // 132: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
-	167, // 133: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
-	168, // 134: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
-	4,   // 135: rfs.metapb.Query.group:type_name -> rfs.metapb.GroupQuery
-	5,   // 136: rfs.metapb.Query.get_groups:type_name -> rfs.metapb.GetGroups
-	22,  // 137: rfs.metapb.Query.get_loss:type_name -> rfs.metapb.GetLoss
-	169, // 138: rfs.metapb.Query.get_doubt:type_name -> rfs.metapb.GetDoubt
-	170, // 139: rfs.metapb.Query.list_damage:type_name -> rfs.metapb.ListDamage
-	74,  // 140: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
-	80,  // 141: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
-	80,  // 142: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
-	83,  // 143: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
-	48,  // 144: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
-	96,  // 145: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
-	141, // 146: rfs.metapb.Response.limits:type_name -> rfs.metapb.RateLimit
-	102, // 147: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
-	105, // 148: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
-	106, // 149: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
-	48,  // 150: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
-	109, // 151: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
-	110, // 152: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
-	111, // 153: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
-	50,  // 154: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
-	108, // 155: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
-	113, // 156: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
-	129, // 157: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
-	102, // 158: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
-	98,  // 159: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
-	126, // 160: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
-	101, // 161: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
-	100, // 162: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
-	45,  // 163: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
-	171, // 164: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
-	172, // 165: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
-	173, // 166: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
-	174, // 167: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
-	37,  // 168: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
-	99,  // 169: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
-	175, // 170: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
-	176, // 171: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
-	153, // 172: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
-	107, // 173: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
-	177, // 174: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
-	24,  // 175: rfs.metapb.Response.loss:type_name -> rfs.metapb.Loss
-	178, // 176: rfs.metapb.Response.damage:type_name -> rfs.metapb.Damage
-	80,  // 177: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
-	45,  // 178: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
-	45,  // 179: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
-	103, // 180: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
-	104, // 181: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
-	31,  // 182: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
-	28,  // 183: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
-	179, // 184: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
-	49,  // 185: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
-	102, // 186: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
-	107, // 187: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
-	180, // 188: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
-	174, // 189: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
-	181, // 190: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
-	114, // 191: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
-	115, // 192: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
-	80,  // 193: rfs.metapb.SizeWanted.pages:type_name -> rfs.metapb.Range
-	50,  // 194: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
-	50,  // 195: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
-	119, // 196: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
-	120, // 197: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
-	121, // 198: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
-	122, // 199: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
-	124, // 200: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
-	123, // 201: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
-	125, // 202: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
-	182, // 203: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
-	128, // 204: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
-	50,  // 205: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
-	127, // 206: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
-	50,  // 207: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
-	128, // 208: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
-	136, // 209: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
-	96,  // 210: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
-	134, // 211: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
-	135, // 212: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
-	133, // 213: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
-	171, // 214: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
-	100, // 215: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
-	132, // 216: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
-	50,  // 217: rfs.metapb.ReplicaStatus.addr:type_name -> rfs.metapb.Addr
-	130, // 218: rfs.metapb.ReplicaStatus.borders:type_name -> rfs.metapb.Borders
-	183, // 219: rfs.metapb.ReplicaStatus.census:type_name -> rfs.metapb.Census
-	131, // 220: rfs.metapb.Borders.named:type_name -> rfs.metapb.Border
-	221, // [221:221] is the sub-list for method output_type
-	221, // [221:221] is the sub-list for method input_type
-	221, // [221:221] is the sub-list for extension type_name
-	221, // [221:221] is the sub-list for extension extendee
-	0,   // [0:221] is the sub-list for field type_name
+	67,  // 43: rfs.metapb.Command.revoke_keys:type_name -> rfs.metapb.RevokeKeys
+	71,  // 44: rfs.metapb.Command.purged:type_name -> rfs.metapb.Purged
+	73,  // 45: rfs.metapb.Command.trim_swept:type_name -> rfs.metapb.TrimSwept
+	74,  // 46: rfs.metapb.Command.recovered:type_name -> rfs.metapb.Recovered
+	7,   // 47: rfs.metapb.Command.reset_clock:type_name -> rfs.metapb.ResetClock
+	47,  // 48: rfs.metapb.Command.count_step:type_name -> rfs.metapb.CountStep
+	29,  // 49: rfs.metapb.Command.repack:type_name -> rfs.metapb.Repack
+	138, // 50: rfs.metapb.Command.create_job:type_name -> rfs.metapb.CreateJob
+	139, // 51: rfs.metapb.Command.end_job:type_name -> rfs.metapb.EndJob
+	140, // 52: rfs.metapb.Command.extend_job:type_name -> rfs.metapb.ExtendJob
+	141, // 53: rfs.metapb.Command.remove_files:type_name -> rfs.metapb.RemoveFiles
+	142, // 54: rfs.metapb.Command.set_limit:type_name -> rfs.metapb.RateLimit
+	143, // 55: rfs.metapb.Command.subtree:type_name -> rfs.metapb.SubtreeCommand
+	144, // 56: rfs.metapb.Command.age_rule:type_name -> rfs.metapb.AgeRule
+	145, // 57: rfs.metapb.Command.expire:type_name -> rfs.metapb.Expire
+	146, // 58: rfs.metapb.Command.free_trash:type_name -> rfs.metapb.FreeTrash
+	147, // 59: rfs.metapb.Command.tick:type_name -> rfs.metapb.Tick
+	8,   // 60: rfs.metapb.Command.note_names:type_name -> rfs.metapb.NoteNames
+	148, // 61: rfs.metapb.Command.clone:type_name -> rfs.metapb.Clone
+	149, // 62: rfs.metapb.Command.unshare:type_name -> rfs.metapb.Unshare
+	150, // 63: rfs.metapb.Command.end_pause:type_name -> rfs.metapb.EndPause
+	151, // 64: rfs.metapb.Command.snapshots_synced:type_name -> rfs.metapb.SnapshotsSynced
+	152, // 65: rfs.metapb.Command.drop_versions:type_name -> rfs.metapb.DropVersions
+	153, // 66: rfs.metapb.Command.publish:type_name -> rfs.metapb.Publish
+	154, // 67: rfs.metapb.Command.record:type_name -> rfs.metapb.Record
+	155, // 68: rfs.metapb.Command.stamp_hashes:type_name -> rfs.metapb.StampHashes
+	156, // 69: rfs.metapb.Command.record_hashes:type_name -> rfs.metapb.RecordHashes
+	157, // 70: rfs.metapb.Command.set_stock:type_name -> rfs.metapb.SetStock
+	158, // 71: rfs.metapb.Command.freed:type_name -> rfs.metapb.Freed
+	39,  // 72: rfs.metapb.Command.adopt:type_name -> rfs.metapb.Adopt
+	23,  // 73: rfs.metapb.Command.note_loss:type_name -> rfs.metapb.NoteLoss
+	25,  // 74: rfs.metapb.Command.flushed:type_name -> rfs.metapb.Flushed
+	159, // 75: rfs.metapb.Command.note_damage:type_name -> rfs.metapb.NoteDamage
+	160, // 76: rfs.metapb.Command.judge_damage:type_name -> rfs.metapb.JudgeDamage
+	3,   // 77: rfs.metapb.Command.group:type_name -> rfs.metapb.GroupCommand
+	12,  // 78: rfs.metapb.Create.made:type_name -> rfs.metapb.Made
+	21,  // 79: rfs.metapb.Create.commit:type_name -> rfs.metapb.Commit
+	2,   // 80: rfs.metapb.Create.then:type_name -> rfs.metapb.Command
+	12,  // 81: rfs.metapb.Mknod.made:type_name -> rfs.metapb.Made
+	161, // 82: rfs.metapb.Mknod.birth:type_name -> rfs.metapb.Birth
+	13,  // 83: rfs.metapb.Rename.whiteout:type_name -> rfs.metapb.Mknod
+	49,  // 84: rfs.metapb.Setattr.tag:type_name -> rfs.metapb.Tag
+	21,  // 85: rfs.metapb.Setattr.commit:type_name -> rfs.metapb.Commit
+	20,  // 86: rfs.metapb.Close.files:type_name -> rfs.metapb.CloseOne
+	21,  // 87: rfs.metapb.CloseOne.commit:type_name -> rfs.metapb.Commit
+	31,  // 88: rfs.metapb.Commit.place:type_name -> rfs.metapb.Place
+	27,  // 89: rfs.metapb.Commit.run:type_name -> rfs.metapb.Run
+	26,  // 90: rfs.metapb.Flushed.probed:type_name -> rfs.metapb.Probed
+	30,  // 91: rfs.metapb.Repack.files:type_name -> rfs.metapb.Moved
+	49,  // 92: rfs.metapb.TrimDone.tag:type_name -> rfs.metapb.Tag
+	37,  // 93: rfs.metapb.RecallDone.home:type_name -> rfs.metapb.HeldLocks
+	48,  // 94: rfs.metapb.HeldLocks.held:type_name -> rfs.metapb.LockSpec
+	48,  // 95: rfs.metapb.Lock.spec:type_name -> rfs.metapb.LockSpec
+	48,  // 96: rfs.metapb.Adopt.locks:type_name -> rfs.metapb.LockSpec
+	2,   // 97: rfs.metapb.Batch.commands:type_name -> rfs.metapb.Command
+	45,  // 98: rfs.metapb.SetQuota.limit:type_name -> rfs.metapb.Amount
+	45,  // 99: rfs.metapb.Reserve.need:type_name -> rfs.metapb.Amount
+	50,  // 100: rfs.metapb.RegisterNode.addr:type_name -> rfs.metapb.Addr
+	55,  // 101: rfs.metapb.TargetSpace.spaces:type_name -> rfs.metapb.Space
+	58,  // 102: rfs.metapb.SlotSynced.slots:type_name -> rfs.metapb.SlotEpoch
+	56,  // 103: rfs.metapb.TargetsSynced.reports:type_name -> rfs.metapb.SlotSynced
+	64,  // 104: rfs.metapb.MoveSlots.moves:type_name -> rfs.metapb.Move
+	104, // 105: rfs.metapb.Repair.layout:type_name -> rfs.metapb.Layout
+	72,  // 106: rfs.metapb.Purged.cursors:type_name -> rfs.metapb.Cursor
+	49,  // 107: rfs.metapb.TrimSwept.tag:type_name -> rfs.metapb.Tag
+	83,  // 108: rfs.metapb.Query.lookup:type_name -> rfs.metapb.Lookup
+	85,  // 109: rfs.metapb.Query.getattr:type_name -> rfs.metapb.Getattr
+	86,  // 110: rfs.metapb.Query.readdir:type_name -> rfs.metapb.Readdir
+	87,  // 111: rfs.metapb.Query.readlink:type_name -> rfs.metapb.Readlink
+	88,  // 112: rfs.metapb.Query.getxattr:type_name -> rfs.metapb.Getxattr
+	89,  // 113: rfs.metapb.Query.listxattr:type_name -> rfs.metapb.Listxattr
+	90,  // 114: rfs.metapb.Query.test_lock:type_name -> rfs.metapb.TestLock
+	91,  // 115: rfs.metapb.Query.statfs:type_name -> rfs.metapb.StatfsQuery
+	92,  // 116: rfs.metapb.Query.get_map:type_name -> rfs.metapb.GetMap
+	93,  // 117: rfs.metapb.Query.event_done:type_name -> rfs.metapb.EventDone
+	96,  // 118: rfs.metapb.Query.heartbeat:type_name -> rfs.metapb.Heartbeat
+	98,  // 119: rfs.metapb.Query.report_target:type_name -> rfs.metapb.ReportTarget
+	94,  // 120: rfs.metapb.Query.openers:type_name -> rfs.metapb.Openers
+	95,  // 121: rfs.metapb.Query.list_sessions:type_name -> rfs.metapb.ListSessions
+	82,  // 122: rfs.metapb.Query.list_quotas:type_name -> rfs.metapb.ListQuotas
+	162, // 123: rfs.metapb.Query.list_jobs:type_name -> rfs.metapb.ListJobs
+	163, // 124: rfs.metapb.Query.top_jobs:type_name -> rfs.metapb.TopJobs
+	164, // 125: rfs.metapb.Query.list_limits:type_name -> rfs.metapb.ListLimits
+	80,  // 126: rfs.metapb.Query.use_range:type_name -> rfs.metapb.UseRange
+	79,  // 127: rfs.metapb.Query.untouched:type_name -> rfs.metapb.Untouched
+	78,  // 128: rfs.metapb.Query.list_owners:type_name -> rfs.metapb.ListOwners
+	76,  // 129: rfs.metapb.Query.queries:type_name -> rfs.metapb.Queries
+	77,  // 130: rfs.metapb.Query.list_tree:type_name -> rfs.metapb.ListTree
+	165, // 131: rfs.metapb.Query.get_extents:type_name -> rfs.metapb.GetExtents
+	166, // 132: rfs.metapb.Query.subtree:type_name -> rfs.metapb.SubtreeQuery
+	167, // 133: rfs.metapb.Query.list_records:type_name -> rfs.metapb.ListRecords
+	168, // 134: rfs.metapb.Query.get_leaves:type_name -> rfs.metapb.GetLeaves
+	169, // 135: rfs.metapb.Query.get_stock:type_name -> rfs.metapb.GetStock
+	4,   // 136: rfs.metapb.Query.group:type_name -> rfs.metapb.GroupQuery
+	5,   // 137: rfs.metapb.Query.get_groups:type_name -> rfs.metapb.GetGroups
+	22,  // 138: rfs.metapb.Query.get_loss:type_name -> rfs.metapb.GetLoss
+	170, // 139: rfs.metapb.Query.get_doubt:type_name -> rfs.metapb.GetDoubt
+	171, // 140: rfs.metapb.Query.list_damage:type_name -> rfs.metapb.ListDamage
+	75,  // 141: rfs.metapb.Queries.all:type_name -> rfs.metapb.Query
+	81,  // 142: rfs.metapb.UseRange.range:type_name -> rfs.metapb.Range
+	81,  // 143: rfs.metapb.UseRange.more:type_name -> rfs.metapb.Range
+	84,  // 144: rfs.metapb.Lookup.returned:type_name -> rfs.metapb.Claim
+	48,  // 145: rfs.metapb.TestLock.spec:type_name -> rfs.metapb.LockSpec
+	97,  // 146: rfs.metapb.Heartbeat.targets:type_name -> rfs.metapb.TargetReport
+	142, // 147: rfs.metapb.Response.limits:type_name -> rfs.metapb.RateLimit
+	103, // 148: rfs.metapb.Response.attr:type_name -> rfs.metapb.Attr
+	106, // 149: rfs.metapb.Response.open:type_name -> rfs.metapb.OpenResult
+	107, // 150: rfs.metapb.Response.entries:type_name -> rfs.metapb.DirEntry
+	48,  // 151: rfs.metapb.Response.lock:type_name -> rfs.metapb.LockSpec
+	110, // 152: rfs.metapb.Response.statfs:type_name -> rfs.metapb.Statfs
+	111, // 153: rfs.metapb.Response.map:type_name -> rfs.metapb.MapChunk
+	112, // 154: rfs.metapb.Response.heartbeat:type_name -> rfs.metapb.HeartbeatReply
+	50,  // 155: rfs.metapb.Response.leader_addr:type_name -> rfs.metapb.Addr
+	109, // 156: rfs.metapb.Response.openers:type_name -> rfs.metapb.Opener
+	114, // 157: rfs.metapb.Response.events:type_name -> rfs.metapb.Event
+	130, // 158: rfs.metapb.Response.replica:type_name -> rfs.metapb.ReplicaStatus
+	103, // 159: rfs.metapb.Response.committed:type_name -> rfs.metapb.Attr
+	99,  // 160: rfs.metapb.Response.batch:type_name -> rfs.metapb.Response
+	127, // 161: rfs.metapb.Response.versions:type_name -> rfs.metapb.Versions
+	102, // 162: rfs.metapb.Response.sessions:type_name -> rfs.metapb.SessionInfo
+	101, // 163: rfs.metapb.Response.quotas:type_name -> rfs.metapb.Quota
+	45,  // 164: rfs.metapb.Response.reserved:type_name -> rfs.metapb.Amount
+	172, // 165: rfs.metapb.Response.jobs:type_name -> rfs.metapb.Job
+	173, // 166: rfs.metapb.Response.loads:type_name -> rfs.metapb.JobLoad
+	174, // 167: rfs.metapb.Response.history:type_name -> rfs.metapb.Period
+	175, // 168: rfs.metapb.Response.slow_ops:type_name -> rfs.metapb.SlowOp
+	37,  // 169: rfs.metapb.Response.home:type_name -> rfs.metapb.HeldLocks
+	100, // 170: rfs.metapb.Response.ranges:type_name -> rfs.metapb.RangeLease
+	176, // 171: rfs.metapb.Response.subtree:type_name -> rfs.metapb.SubtreeReply
+	177, // 172: rfs.metapb.Response.extents:type_name -> rfs.metapb.Extents
+	154, // 173: rfs.metapb.Response.records:type_name -> rfs.metapb.Record
+	108, // 174: rfs.metapb.Response.xattrs:type_name -> rfs.metapb.Xattrs
+	178, // 175: rfs.metapb.Response.stock:type_name -> rfs.metapb.Stock
+	24,  // 176: rfs.metapb.Response.loss:type_name -> rfs.metapb.Loss
+	179, // 177: rfs.metapb.Response.damage:type_name -> rfs.metapb.Damage
+	81,  // 178: rfs.metapb.RangeLease.held:type_name -> rfs.metapb.Range
+	45,  // 179: rfs.metapb.Quota.limit:type_name -> rfs.metapb.Amount
+	45,  // 180: rfs.metapb.Quota.used:type_name -> rfs.metapb.Amount
+	104, // 181: rfs.metapb.Attr.layout:type_name -> rfs.metapb.Layout
+	105, // 182: rfs.metapb.Attr.trims:type_name -> rfs.metapb.Trim
+	31,  // 183: rfs.metapb.Attr.place:type_name -> rfs.metapb.Place
+	28,  // 184: rfs.metapb.Attr.filled:type_name -> rfs.metapb.Filled
+	180, // 185: rfs.metapb.Attr.shared:type_name -> rfs.metapb.Shared
+	49,  // 186: rfs.metapb.Trim.tag:type_name -> rfs.metapb.Tag
+	103, // 187: rfs.metapb.DirEntry.attr:type_name -> rfs.metapb.Attr
+	108, // 188: rfs.metapb.DirEntry.xattrs:type_name -> rfs.metapb.Xattrs
+	181, // 189: rfs.metapb.EventsRequest.counts:type_name -> rfs.metapb.OpCount
+	175, // 190: rfs.metapb.EventsRequest.slow_ops:type_name -> rfs.metapb.SlowOp
+	182, // 191: rfs.metapb.EventsRequest.flows:type_name -> rfs.metapb.Flow
+	115, // 192: rfs.metapb.Event.recall:type_name -> rfs.metapb.Recall
+	116, // 193: rfs.metapb.Event.size_wanted:type_name -> rfs.metapb.SizeWanted
+	81,  // 194: rfs.metapb.SizeWanted.pages:type_name -> rfs.metapb.Range
+	50,  // 195: rfs.metapb.RaftBatch.from_addr:type_name -> rfs.metapb.Addr
+	50,  // 196: rfs.metapb.SnapshotChunk.from_addr:type_name -> rfs.metapb.Addr
+	120, // 197: rfs.metapb.AdminRequest.status:type_name -> rfs.metapb.Status
+	121, // 198: rfs.metapb.AdminRequest.init:type_name -> rfs.metapb.Init
+	122, // 199: rfs.metapb.AdminRequest.add_member:type_name -> rfs.metapb.AddMember
+	123, // 200: rfs.metapb.AdminRequest.remove_member:type_name -> rfs.metapb.RemoveMember
+	125, // 201: rfs.metapb.AdminRequest.transfer:type_name -> rfs.metapb.Transfer
+	124, // 202: rfs.metapb.AdminRequest.backup:type_name -> rfs.metapb.Backup
+	126, // 203: rfs.metapb.AdminRequest.upgrade:type_name -> rfs.metapb.Upgrade
+	183, // 204: rfs.metapb.AdminRequest.list_slow_ops:type_name -> rfs.metapb.ListSlowOps
+	129, // 205: rfs.metapb.Init.members:type_name -> rfs.metapb.Member
+	50,  // 206: rfs.metapb.AddMember.addr:type_name -> rfs.metapb.Addr
+	128, // 207: rfs.metapb.Versions.behind:type_name -> rfs.metapb.Participant
+	50,  // 208: rfs.metapb.Member.addr:type_name -> rfs.metapb.Addr
+	129, // 209: rfs.metapb.ReplicaStatus.members:type_name -> rfs.metapb.Member
+	137, // 210: rfs.metapb.ReplicaStatus.progress:type_name -> rfs.metapb.Progress
+	97,  // 211: rfs.metapb.ReplicaStatus.failed:type_name -> rfs.metapb.TargetReport
+	135, // 212: rfs.metapb.ReplicaStatus.rebuild:type_name -> rfs.metapb.Rebuild
+	136, // 213: rfs.metapb.ReplicaStatus.balance:type_name -> rfs.metapb.Balance
+	134, // 214: rfs.metapb.ReplicaStatus.hold_ups:type_name -> rfs.metapb.HoldUp
+	172, // 215: rfs.metapb.ReplicaStatus.ending_jobs:type_name -> rfs.metapb.Job
+	101, // 216: rfs.metapb.ReplicaStatus.full_quotas:type_name -> rfs.metapb.Quota
+	133, // 217: rfs.metapb.ReplicaStatus.ways:type_name -> rfs.metapb.Way
+	50,  // 218: rfs.metapb.ReplicaStatus.addr:type_name -> rfs.metapb.Addr
+	131, // 219: rfs.metapb.ReplicaStatus.borders:type_name -> rfs.metapb.Borders
+	184, // 220: rfs.metapb.ReplicaStatus.census:type_name -> rfs.metapb.Census
+	132, // 221: rfs.metapb.Borders.named:type_name -> rfs.metapb.Border
+	222, // [222:222] is the sub-list for method output_type
+	222, // [222:222] is the sub-list for method input_type
+	222, // [222:222] is the sub-list for extension type_name
+	222, // [222:222] is the sub-list for extension extendee
+	0,   // [0:222] is the sub-list for field type_name
 }
 
 func init() { file_raftmeta_metapb_meta_proto_init() }
@@ -13715,6 +13793,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Command_Repair)(nil),
 		(*Command_RebuildWithin)(nil),
 		(*Command_AcceptLoss)(nil),
+		(*Command_RevokeKeys)(nil),
 		(*Command_Purged)(nil),
 		(*Command_TrimSwept)(nil),
 		(*Command_Recovered)(nil),
@@ -13753,7 +13832,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 	file_raftmeta_metapb_meta_proto_msgTypes[11].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[17].OneofWrappers = []any{}
 	file_raftmeta_metapb_meta_proto_msgTypes[21].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[74].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[75].OneofWrappers = []any{
 		(*Query_Lookup)(nil),
 		(*Query_Getattr)(nil),
 		(*Query_Readdir)(nil),
@@ -13788,12 +13867,12 @@ func file_raftmeta_metapb_meta_proto_init() {
 		(*Query_GetDoubt)(nil),
 		(*Query_ListDamage)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[109].OneofWrappers = []any{}
-	file_raftmeta_metapb_meta_proto_msgTypes[113].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[110].OneofWrappers = []any{}
+	file_raftmeta_metapb_meta_proto_msgTypes[114].OneofWrappers = []any{
 		(*Event_Recall)(nil),
 		(*Event_SizeWanted)(nil),
 	}
-	file_raftmeta_metapb_meta_proto_msgTypes[118].OneofWrappers = []any{
+	file_raftmeta_metapb_meta_proto_msgTypes[119].OneofWrappers = []any{
 		(*AdminRequest_Status)(nil),
 		(*AdminRequest_Init)(nil),
 		(*AdminRequest_AddMember)(nil),
@@ -13809,7 +13888,7 @@ func file_raftmeta_metapb_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftmeta_metapb_meta_proto_rawDesc), len(file_raftmeta_metapb_meta_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   137,
+			NumMessages:   138,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

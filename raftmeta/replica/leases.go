@@ -41,6 +41,7 @@ type contact struct {
 	at      time.Time
 	addr    string
 	build   string
+	key     string          // name of the client's node key
 	trusted time.Time       // until when the client may use its caches
 	hangup  <-chan struct{} // closed when the client's connection closes; nil: the transport does not tell
 	hungUp  time.Time       // when the leader noticed the hangup
@@ -105,7 +106,7 @@ func (ls *leases) polled(x *lease, req transport.Request, m *metapb.EventsReques
 	if !x.at.IsZero() {
 		since = now.Sub(x.at)
 	}
-	x.contact = contact{at: now, addr: req.Peer().Addr, trusted: x.until}
+	x.contact = contact{at: now, addr: req.Peer().Addr, key: req.Peer().Key, trusted: x.until}
 	if len(m.GetBuild()) <= maxBuild {
 		x.build = m.GetBuild()
 	}
@@ -203,7 +204,7 @@ func (ls *leases) contacts(all []*metapb.SessionInfo) []*metapb.SessionInfo {
 	defer ls.mu.Unlock()
 	for _, s := range all {
 		if x := ls.of[rfs.SessionID(s.Id)]; x != nil && !x.at.IsZero() {
-			s.Addr, s.Build, s.Silent = x.addr, x.build, int64(time.Since(x.at))
+			s.Addr, s.Build, s.Key, s.Silent = x.addr, x.build, x.key, int64(time.Since(x.at))
 		}
 	}
 	return all

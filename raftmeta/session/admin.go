@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/internal/base/nodekey"
 	"rfs/internal/base/parallel"
 	"rfs/internal/base/pause"
 	"rfs/placement"
@@ -350,6 +351,7 @@ func (c *Client) listSessions(ctx context.Context, fenced bool) (out []attr.Sess
 		out = append(out, attr.SessionInfo{
 			ID: rfs.SessionID(s.GetId()), Name: s.GetName(), Addr: s.GetAddr(), Silent: time.Duration(s.GetSilent()),
 			Files: int(s.GetFiles()), Writing: int(s.GetWriting()), Dirs: int(s.GetDirs()), Locks: int(s.GetLocks()), Version: s.GetBuild(),
+			Key: s.GetKey(),
 		})
 	}
 	slices.SortFunc(out, func(a, b attr.SessionInfo) int { return cmp.Compare(a.ID, b.ID) })
@@ -368,6 +370,18 @@ func (c *Client) Evict(ctx context.Context, ids ...rfs.SessionID) error {
 	}
 	_, err := c.listSessions(ctx, true)
 	return failed(err, "sessions %v have ended, but it is not known yet that all storage targets refuse their writes", ids)
+}
+
+// RevokeKeys revokes the node keys with these names for good. Their sessions end when their leases are over.
+func (c *Client) RevokeKeys(ctx context.Context, names ...string) error {
+	for _, name := range names {
+		if err := nodekey.CheckName(name); err != nil {
+			return err
+		}
+	}
+	op := &metapb.Command_RevokeKeys{RevokeKeys: &metapb.RevokeKeys{Names: names}}
+	_, err := c.service.Command(ctx, &metapb.Command{Op: op})
+	return failed(err, "revoke keys")
 }
 
 // ResetClock resets the clock of truncations to the leader's time after it has run ahead. Bytes written by the client

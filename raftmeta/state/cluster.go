@@ -140,6 +140,8 @@ func (c *cluster) nextMap(cmd *metapb.Command) (next *placement.Map, rep *metapb
 		next, err = placement.SetMaintenance(c.cmap, attr.UUIDFrom(op.Maintenance.GetNode()), op.Maintenance.GetUntil())
 	case *metapb.Command_RebuildWithin:
 		next, err = placement.SetRebuildWithin(c.cmap, time.Duration(op.RebuildWithin.GetLength()))
+	case *metapb.Command_RevokeKeys:
+		next = placement.RevokeKeys(c.cmap, op.RevokeKeys.GetNames())
 	case *metapb.Command_AcceptLoss:
 		next, err = placement.AcceptLoss(c.cmap)
 	case *metapb.Command_RaiseVersion:

@@ -57,13 +57,13 @@ func clientsOf(all []attr.SessionInfo, name string) (found []attr.SessionInfo) {
 
 // ShowClients prints a table of sessions.
 func ShowClients(w io.Writer, all []attr.SessionInfo) {
-	t := cli.Table(w, "session", "client", "address", "silent", "files", "writing", "directories", "locks", "version")
+	t := cli.Table(w, "session", "client", "address", "silent", "files", "writing", "directories", "locks", "version", "key")
 	for _, s := range all {
 		silent := "" // a new leader has not heard from the client yet
 		if s.Addr != "" {
 			silent = s.Silent.Round(time.Second).String()
 		}
-		t.AppendRow([]any{s.ID, s.Name, s.Addr, silent, s.Files, s.Writing, s.Dirs, s.Locks, s.Version})
+		t.AppendRow([]any{s.ID, s.Name, s.Addr, silent, s.Files, s.Writing, s.Dirs, s.Locks, s.Version, s.Key})
 	}
 	t.Render()
 	if len(all) > 0 && all[0].Partial {
