@@ -228,6 +228,7 @@ func (w *worker) answerOrHold() (done bool) {
 		done = w.answer()
 	}
 	w.release()
+	w.in, w.ins[0], w.outs[0] = nil, nil, nil // or a sleeping worker would keep pooled buffers alive
 	w.d.hold.end(w.rank)
 	return done
 }
