@@ -151,7 +151,7 @@ func (s *Server) holdPending(pending []journal.Pending) (suspects map[uint64]boo
 	s.fs.hold.raise(rankPages)
 	for _, p := range pending {
 		h := header(p.Bytes)
-		if len(p.Bytes) == int(h.Length) && changedBy(p.Bytes) == 0 && h.Opcode != opIoctl && p.Deaths < alone {
+		if mayRepeat(p) {
 			suspects[h.Unique] = p.Deaths > 0
 			s.fs.hold.takes(p.Bytes, rankOf(p.Bytes))
 			continue
@@ -162,6 +162,10 @@ func (s *Server) holdPending(pending []journal.Pending) (suspects map[uint64]boo
 		r.Requests.Answered(h.Unique)
 	}
 	return suspects
+}
+
+func mayRepeat(p journal.Pending) bool {
+	return len(p.Bytes) == journal.Length(p.Bytes) && changedBy(p.Bytes) == 0 && header(p.Bytes).Opcode != opIoctl && p.Deaths < alone
 }
 
 // succeed takes the files over from the dead sessions.

@@ -70,6 +70,7 @@ func all() []part {
 			{name: "kernel-arm64", command: "make test-kernels ONLY=mount GUESTS=arm64"},
 			{name: "kernel-64k", command: "make test-kernels ONLY=mount GUESTS=64k"},
 			{name: "kernel-twin-6.1", command: "make test-kernels ONLY=twin GUESTS=6.1"},
+			{name: "kernel-successors", command: "make test-kernels ONLY=twin GUESTS=6.1 RIG_RUN=TestSuccessors"},
 			{name: "kernel-twin-6.12", command: "make test-kernels ONLY=twin GUESTS=6.12"},
 			{name: "kernel-twin-arm64", command: "make test-kernels ONLY=twin GUESTS=arm64"},
 			{name: "kernel-twin-64k", command: "make test-kernels ONLY=twin GUESTS=64k"},

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # usage: RIG_GUEST=6.1|6.12|arm64|64k scripts/rig/kernel.sh mount|twin
 # Runs the mount's tests, or the twin without S3 and power cuts, in a guest of the rig. It takes root.
-# RIG_RUN and RIG_SKIP choose the mount's tests, like -run and -skip of `go test`. TWIN has flags for the twin.
+# RIG_RUN and RIG_SKIP choose the tests, like -run and -skip of `go test`. TWIN has flags for the twin.
 # On amd64 the mounts lack CAP_SYS_RESOURCE, as those of users do. They have the options in RFS_TEST_MOUNT.
 # Their shared cluster is not emulated: it runs beside the guest, in a network namespace that has nothing else.
 set -euo pipefail
@@ -34,7 +34,7 @@ fi
 if [ "$2" = twin ]; then # as in test/internal/twin/site.go
 	pool='--unit 256KiB --cell 64KiB' meta='session_lease = "10s"'
 	disk='mkfs.ext4 -q /dev/shm/disk 64M >/dev/null; mount /dev/shm/disk /var/tmp; chmod 1777 /var/tmp;' # for O_DIRECT
-	read -ra flags <<<"-test.run=TestTwin -bin /run -sites 1 -shrink 0 -without crowd ${TWIN:--seeds 2}" # a crowd takes minutes
+	read -ra flags <<<"-test.run=${RIG_RUN:-TestTwin} -bin /run -sites 1 -shrink 0 -without crowd ${TWIN:--seeds 2}" # a crowd takes minutes
 else
 	pool='' meta='' disk=''
 	flags=(-test.run="${RIG_RUN:-Map|Mmap|InAPage|TestPages[AO]|nPages|PageCache|Cached|Append|Records|NodesTrunc|NewAttr|Failed|KernelLearns|SetID}"
