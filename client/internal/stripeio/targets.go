@@ -78,6 +78,8 @@ type Targets struct {
 	session atomic.Uint32
 	seq     atomic.Uint32
 
+	farFloors sync.Map // the time.Time at which a floor was first out of Clock's reach, by its reading (floor.go)
+
 	lines             transport.Lines     // one connection for each node
 	fetches, versions sync.Pool           // of *Fetch and *version
 	watches           sync.Pool           // of *watch

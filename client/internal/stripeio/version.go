@@ -135,11 +135,11 @@ func (w *version) commit(ctx context.Context, tag rfs.Tag) error {
 			err = w.send(ctx)
 		case stepRetag:
 			w.ts.counts.Retags.Inc()
-			err = w.retag()
+			err = w.retag(ctx, &back)
 		case stepOrder:
 			w.ts.counts.Orders.Inc()
 			if err = w.order(ctx); err == nil {
-				err = w.retag()
+				err = w.retag(ctx, &back)
 			}
 		case stepRemap:
 			w.ts.counts.Retries.Inc()
@@ -326,7 +326,11 @@ func (w *version) common(l leg) wire.Common {
 }
 
 // retag starts a new round, with a tag higher than all those that the targets named in their refusals.
-func (w *version) retag() error {
+// While that is out of reach, the version may keep its tag instead (floor.go).
+func (w *version) retag(ctx context.Context, back *pause.Growing) error {
+	if w.mustAwaitFloor() {
+		return w.awaitFloor(ctx, back)
+	}
 	if err := w.checkWanted(); err != nil {
 		return err
 	}

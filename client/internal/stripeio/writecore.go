@@ -100,6 +100,12 @@ func (c *writeCore) retag(tag rfs.Tag) {
 	}
 }
 
+// repeat forgets the refusals, and starts a round with the same tag.
+func (c *writeCore) repeat() {
+	c.newer, c.turns = rfs.Tag{}, 0
+	c.retag(c.tag)
+}
+
 // resume sends again to the legs that could not answer.
 func (c *writeCore) resume() {
 	for i := range c.legs {
