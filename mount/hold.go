@@ -39,7 +39,7 @@ const (
 )
 
 // The opcodes are those of linux/fuse.h.
-const opForget, opSetattr, opOpen, opRelease, opBatchForget = 2, 4, 14, 18, 42
+const opForget, opSetattr, opOpen, opRelease, opFlush, opBatchForget = 2, 4, 14, 18, 25, 42
 
 func rankOf(request []byte) int32 {
 	switch op := header(request).Opcode; {

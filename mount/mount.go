@@ -69,8 +69,8 @@ type Server struct {
 	conn  string // number of the kernel's connection
 	ended chan struct{}
 
-	number    uint64       // st_dev of the mount
-	unguard   func()       // ends the watchdog and the holder; it may be called again
+	number    uint64 // st_dev of the mount
+	guards    *guards
 	inherited *inheritance // nil unless this process has taken the mount over
 }
 
@@ -172,8 +172,8 @@ func (s *Server) start() {
 		s.tune()
 	}
 	s.fs.limited.open(s.conn, s.cfg.Options.MaxBackground)
-	s.unguard = s.guard()
-	watchdog <- s.unguard
+	s.guards = s.guard()
+	watchdog <- s.guards.stop
 }
 
 // recalled is called when another client opens a file that is open here, and one of them writes.
@@ -184,6 +184,7 @@ func (s *Server) recalled(ino rfs.InodeID) {
 	s.fs.recent.noteChange(uint64(ino))
 	s.fs.pages.recall(ino)
 	s.fs.pins.Loosen(ino)
+	s.fs.records.recalled(ino)
 }
 
 // protocol returns the options of the FUSE protocol that the mount offers the kernel.

@@ -60,7 +60,7 @@ func (r *records) void() (undo func()) {
 }
 
 // The opcodes are those of linux/fuse.h.
-const opFsync, opFsyncdir, opIoctl, opCopyFileRange = 20, 30, 39, 47
+const opLookup, opFsync, opOpendir, opFsyncdir, opSetlkw, opIoctl, opCopyFileRange = 1, 20, 27, 30, 33, 39, 47
 
 // changing has a bit for each opcode that changes the inode of its header, or names in it: SETATTR, SYMLINK, MKNOD to
 // LINK, WRITE, SETXATTR, REMOVEXATTR, CREATE, FALLOCATE, RENAME2 and TMPFILE.
@@ -83,23 +83,43 @@ func (r *records) begin(request []byte) (_ *journal.Mark, ok bool) {
 	if r == nil {
 		return nil, true
 	}
-	h, ino := header(request), changedBy(request)
+	h, ino, owes := header(request), changedBy(request), r.Losses.Any()
 	switch {
-	case ino == 0 && h.Opcode != opOpen && !isSync(h), r.fs.hold.exempt(h):
+	case ino == 0 && (!owes || !isSync(h) && !isLook(h)), r.fs.hold.exempt(h):
 		return nil, true
 	case isWriteBack(request):
 		return r.beginWriteBack(ino, asIO(request).Fh)
-	case ino == 0 && h.Opcode == opOpen:
-		return nil, !r.Changes.TellInode(node(h.NodeId))
 	}
 	by := r.keyOf(r.fs.users.of(h.Uid, h.Pid, time.Now()), node(h.NodeId))
-	// A write is no use for that: most programs ignore the errors of their printed output.
-	if h.Opcode != opWrite && (r.Changes.TellUser(by) || r.Changes.TellInode(node(h.NodeId))) {
+	if owes && r.tell(request, by) {
 		return nil, false
 	} else if ino == 0 {
 		return nil, true
 	}
-	return r.Changes.Begin(ino, by), true
+	return r.Changes.Begin(journal.Change{Inode: ino, By: by, Thread: h.Pid}), true
+}
+
+// tell reports whether a look, a sync or a change has to fail for a loss.
+func (r *records) tell(request []byte, by fair.Key) bool {
+	h := header(request)
+	switch ino := node(h.NodeId); {
+	case h.Opcode == opWrite: // most programs ignore the errors of their printed output
+		return false
+	case isSync(h):
+		told := r.Losses.TellChange(by, h.Pid)
+		return r.Losses.TellSync(ino) || told
+	case isLook(h) && !truncates(request):
+		return r.Losses.TellLook(ino, by)
+	case r.Losses.TellChange(by, h.Pid):
+		return true
+	case h.Opcode == opOpen:
+		r.Losses.TellSync(ino) // an emptied file lacks nothing
+	}
+	return false
+}
+
+func isLook(h *fuse.InHeader) bool {
+	return h.Opcode == opLookup || h.Opcode == opOpen || h.Opcode == opOpendir
 }
 
 func isSync(h *fuse.InHeader) bool { return h.Opcode == opFsync || h.Opcode == opFsyncdir }
@@ -109,7 +129,7 @@ func (r *records) beginWriteBack(ino rfs.InodeID, handle uint64) (_ *journal.Mar
 	if _, old := r.oldPages.Load(ino); old || !ok {
 		return nil, false
 	}
-	return r.Changes.Begin(ino, r.keyOf(f.opener, ino)), true
+	return r.Changes.Begin(journal.Change{Inode: ino, By: r.keyOf(f.opener, ino)}), true
 }
 
 // beginRingWrite is begin for a write through a ring.
@@ -117,7 +137,7 @@ func (r *records) beginRingWrite(c *call) *journal.Mark {
 	if r == nil {
 		return nil
 	}
-	return r.Changes.Begin(node(c.node), c.FairKey())
+	return r.Changes.Begin(journal.Change{Inode: node(c.node), By: c.FairKey(), Thread: c.pid})
 }
 
 func (r *records) keyOf(uid uint32, ino rfs.InodeID) fair.Key {
@@ -126,7 +146,9 @@ func (r *records) keyOf(uid uint32, ino rfs.InodeID) fair.Key {
 
 func (r *records) end(request []byte, m *journal.Mark) {
 	if m.End(); r != nil && isSync(header(request)) {
-		r.Changes.Synced(node(header(request).NodeId))
+		ino := node(header(request).NodeId)
+		r.Changes.Synced(ino)
+		r.isStored(ino) // its end is reported now
 	}
 }
 
@@ -136,8 +158,8 @@ func (r *records) refuse(request, out []byte) int {
 	if f, ok := r.fs.files.get(in.Fh); ok && in.Opcode == opWrite {
 		if f.mayRollBack.Store(true); isMappedWrite(&in) {
 			r.fs.pages.failed.Add(1)
-			r.fs.c.Fail(f.Inode(), "bytes that were stored into a mapping are lost with the mount's process")
-			r.Changes.Owe(f.Inode(), r.keyOf(f.opener, f.Inode()))
+			r.fs.c.Fail(f.Inode())
+			r.Losses.Owe(f.Inode(), r.keyOf(f.opener, f.Inode()), 0)
 		}
 	}
 	*(*fuse.OutHeader)(unsafe.Pointer(&out[0])) = fuse.OutHeader{Length: uint32(outHeader), Status: -int32(fuse.EIO), Unique: in.Unique}
@@ -152,6 +174,9 @@ func (r *records) isStored(ino rfs.InodeID) bool {
 	}
 	return stored
 }
+
+// recalled notes that another client may make the file shorter.
+func (r *records) recalled(ino rfs.InodeID) { r.update(ino, func(h *handleRecord) { h.End = 0 }) }
 
 func (r *records) update(ino rfs.InodeID, change func(*handleRecord)) {
 	if r == nil {

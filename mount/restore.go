@@ -1,13 +1,14 @@
 package mount
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
 
-	"rfs"
+	"rfs/client/resume"
 	"rfs/internal/handover"
 	"rfs/mount/internal/journal"
 )
@@ -22,6 +23,7 @@ func (r *records) restore(pending []journal.Pending) *handover.Client {
 	r.Changes.Lose(func(c journal.Change) {
 		fs.log.Error("the last changes may be lost, so the user's next one fails", "inode", c.Inode.String())
 		r.Failed(c.Inode)
+		r.Losses.Owe(c.Inode, c.By, cmp.Or(threadIDs(c.Thread, "Tgid")...))
 	})
 	x := &handover.Client{Locks: r.restoreLocks()}
 	all := slices.Concat(slices.Collect(maps.Values(r.handles))...)
@@ -86,7 +88,7 @@ func (h *handleRecord) open() handover.Open {
 		o.Owners = append(o.Owners, handover.Owner{Number: l.Owner})
 	}
 	if h.Failed {
-		o.Failed = rfs.ErrSessionLost.Error() + ": the file's last changes may be lost with the mount's process"
+		o.Failed = resume.ErrDied.Error()
 	}
 	return o
 }

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 	"unsafe"
 
@@ -25,22 +26,25 @@ import (
 //
 //  1. It rebuilds the tables (restore.go). Files with changes that only the dead process had fail from now on.
 //  2. The requests that were under way fail if they change something, since that may have happened. The others are held.
-//  3. The new session adopts the open files and their locks, while the dead one still keeps other nodes out.
-//  4. The kernel drops the pages of these files, and forgets its names. A dirty page is refused, and its file fails.
+//  3. The kernel drops the pages of open files, and forgets its names. A dirty page is refused, and its file fails.
+//  4. The new session adopts these files and their locks, while the dead one still keeps other nodes out.
 //  5. The dead session ends. The targets refuse its late writes, and the service recovers the sizes of its files.
 //  6. The files are opened again, and the held requests are answered.
 
 const (
 	// maxStarts ends a mount whose successors all die before they serve.
 	maxStarts = 5
-	// A request that was under way at two deaths is repeated apart from the other ones, and fails at its third. It is
-	// cleared once it has been under way for suspectTime.
+	// A request that was under way at two deaths is repeated apart from the other ones, and fails at its third. The next
+	// one follows after suspectTime at the latest, and a wait for a lock is cleared then.
 	alone, suspectTime = 2, time.Second
+	// adoptWait is how long the locks wait to learn which files have lost dirty pages. The dead session expires meanwhile.
+	adoptWait = 3 * time.Second
 )
 
-// Revive is Mount for the command in Config.Successor. connect returns the Config of the mount that the Offer describes.
-// After an error the process must exit, which ends the mount. It is meant for rfs's own command.
-func Revive(ctx context.Context, connect func(context.Context, handover.Offer) (Config, error)) (*Server, error) {
+// Revive is Mount for the command in Config.Successor. first has only that and the Point. connect returns the Config of
+// the mount that the Offer describes. After an error the process must exit, which ends the mount. It is meant for rfs's
+// own command.
+func Revive(ctx context.Context, first Config, connect func(context.Context, handover.Offer) (Config, error)) (*Server, error) {
 	died := time.Now()
 	j, x, err := openJournal()
 	if err != nil {
@@ -50,13 +54,18 @@ func Revive(ctx context.Context, connect func(context.Context, handover.Offer) (
 	defer cancel(nil)
 	go watchDevice(ctx, cancel)
 	dropEarly(j.Handles.All())
-	dead := j.Sessions.All()
-	cfg, err := connect(ctx, x.Offer)
+	awaitExit(ctx, j.Head.PID)
+	dead, pending := j.Sessions.All(), j.Requests.Pending(pipeFD, isPending)
+	stopHolder, err := runHolder(first.Successor, first.Point, nil, watchdogFD, deviceFD, journalFD, pipeFD)
 	if err != nil {
+		return nil, err
+	}
+	defer stopHolder()
+	stopFreeing := freeKilled(ctx, pending)
+	cfg, err := connect(ctx, x.Offer)
+	if stopFreeing(); err != nil {
 		return nil, errors.Join(err, context.Cause(ctx))
 	}
-	awaitExit(ctx, j.Head.PID)
-	pending := j.Requests.Pending(pipeFD, isPending)
 	s := &Server{cfg: cfg.withDefaults(), point: cfg.Point}
 	if err := s.inherit(deviceFD, &x.Device, j); err != nil {
 		return nil, err
@@ -64,6 +73,7 @@ func Revive(ctx context.Context, connect func(context.Context, handover.Offer) (
 	client := s.fs.records.restore(pending)
 	suspects := s.holdPending(pending)
 	s.fs.rings.start(s.fs)
+	stopHolder()
 	s.start()
 	_, _ = unix.Write(watchdogFD, []byte("\n")) // there may be none
 	_ = errors.Join(unix.Close(watchdogFD), unix.Close(pipeFD), unix.Close(programFD))
@@ -138,10 +148,32 @@ func awaitExit(ctx context.Context, pid int32) {
 
 // isPending asks the kernel whether it waits for the answer to a request. It acknowledges an INTERRUPT of it, which has
 // no effect, and fails for an unknown request.
-func isPending(unique uint64) bool {
-	m := fuse.OutHeader{Length: uint32(outHeader), Unique: unique | 1}
+func isPending(unique uint64) bool { return answerEarly(unique|1, 0) == nil }
+
+func answerEarly(unique uint64, errno unix.Errno) error {
+	m := fuse.OutHeader{Length: uint32(outHeader), Status: -int32(errno), Unique: unique}
 	_, err := unix.Write(deviceFD, unsafe.Slice((*byte)(unsafe.Pointer(&m)), outHeader))
-	return err == nil
+	return err
+}
+
+// freeKilled fails the requests of programs that are killed while nobody reads the device's INTERRUPTs. The kernel does
+// so itself for requests that were not read. A FLUSH stays, since it drops locks.
+func freeKilled(ctx context.Context, pending []journal.Pending) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var freeing sync.WaitGroup
+	freeing.Go(func() {
+		for pause.For(ctx, time.Second) {
+			for _, p := range pending {
+				if h := header(p.Bytes); h.Opcode != opFlush && h.Opcode != opRelease && !isWriteBack(p.Bytes) && fateOf(h.Pid) == dies {
+					_ = answerEarly(h.Unique, unix.EINTR) // it may have been answered
+				}
+			}
+		}
+	})
+	return func() {
+		cancel()
+		freeing.Wait()
+	}
 }
 
 // holdPending holds all requests from now on, and fails those of the dead process that cannot be repeated. It returns the
@@ -151,6 +183,10 @@ func (s *Server) holdPending(pending []journal.Pending) (suspects map[uint64]boo
 	s.fs.hold.raise(rankPages)
 	for _, p := range pending {
 		h := header(p.Bytes)
+		if !isPending(h.Unique) { // see freeKilled
+			r.Requests.Answered(h.Unique)
+			continue
+		}
 		if mayRepeat(p) {
 			suspects[h.Unique] = p.Deaths > 0
 			s.fs.hold.takes(p.Bytes, rankOf(p.Bytes))
@@ -182,6 +218,7 @@ func (s *Server) succeed(ctx context.Context, x *handover.Client, dead []*journa
 		defer close(dropped)
 		_ = fs.dropPages(fs.base, files) // it fails only at the mount's end
 	}()
+	pause.Until(ctx, adoptWait, dropped)
 	err := fs.c.Succeed(ctx, x, sessions, func() {
 		pause.For(ctx, namesTime-time.Since(died))
 		pause.Until(ctx, recallStall, dropped)
@@ -216,12 +253,13 @@ func (s *Server) repeat(pending []journal.Pending, suspects map[uint64]bool) {
 				kept.SetDeaths(unique, alone)
 				s.dev.replay([][]byte{p.Bytes})
 				_ = until(s.fs.base, suspectTime, func() bool { return !kept.SetDeaths(unique, alone) }) // it may wait for a lock
-				kept.SetDeaths(unique, 0)
 			}
 		}
 		pause.For(s.fs.base, suspectTime)
-		for unique := range suspects {
-			kept.SetDeaths(unique, 0)
+		for _, p := range pending {
+			if h := header(p.Bytes); h.Opcode == opSetlkw {
+				kept.SetDeaths(h.Unique, 0)
+			}
 		}
 	}()
 }

@@ -15,7 +15,6 @@ import (
 
 	"rfs"
 	"rfs/client/resume"
-	"rfs/internal/base/fair"
 	"rfs/internal/handover"
 	"rfs/mount/internal/hub"
 	"rfs/mount/internal/pinned"
@@ -280,21 +279,18 @@ func (ss *spaces) restore(x *handover.State, dirs map[rfs.InodeID]*knownDir) {
 	}
 }
 
-func (r *records) exportLosses() (all []handover.Loss) {
-	if r != nil {
-		for _, c := range r.Changes.Owed() {
-			all = append(all, handover.Loss{Inode: c.Inode, User: c.By.User, Job: c.By.Job})
-		}
+func (r *records) exportLosses() []handover.Loss {
+	if r == nil {
+		return nil
 	}
-	return all
+	return r.Losses.All()
 }
 
 func (r *records) importLosses(all []handover.Loss) error {
-	for _, x := range all {
-		if r == nil {
-			return errors.New("a job has yet to hear of lost changes, and the new process has no journal: see its log")
-		}
-		r.Changes.Owe(x.Inode, fair.Key{User: x.User, Job: x.Job})
+	if r != nil {
+		r.Losses.Add(all...)
+	} else if len(all) > 0 {
+		return errors.New("a job has yet to hear of lost changes, and the new process has no journal: see its log")
 	}
 	return nil
 }

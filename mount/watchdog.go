@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 
+	"rfs/internal/base/pause"
 	"rfs/internal/host"
 )
 
@@ -36,7 +37,7 @@ var awaitDeath = fmt.Sprintf(`trap '' HUP INT QUIT TERM USR1 USR2 ALRM TSTP; tra
 const watchdogScript = `died() { trap '' %d; read -r line <&4 || echo 1 >&3; exit; }; `
 
 // startWatchdog starts the watchdog of a connection. It returns the function that ends it.
-func startWatchdog(conn string, fromHolder *os.File) (stop func(), err error) {
+func startWatchdog(conn string, fromHolder *os.File, ended chan struct{}) (stop func(), err error) {
 	abort, err := openControl(conn, "abort")
 	if err != nil {
 		return nil, err
@@ -44,7 +45,7 @@ func startWatchdog(conn string, fromHolder *os.File) (stop func(), err error) {
 	defer abort.Close()
 	cmd := exec.Command("/bin/sh", "-c", fmt.Sprintf(watchdogScript, int(deathSignal))+awaitDeath, "fuse-watchdog")
 	cmd.Dir, cmd.Env, cmd.ExtraFiles = "/", []string{}, []*os.File{abort, fromHolder}
-	if stop, err = startGuard(cmd); err != nil {
+	if stop, err = startGuard(cmd, ended); err != nil {
 		return nil, err
 	}
 	// The watchdog must survive the OOM killer, and a kill of this process's cgroup. Only root can arrange that.
@@ -55,8 +56,8 @@ func startWatchdog(conn string, fromHolder *os.File) (stop func(), err error) {
 	return stop, nil
 }
 
-// startGuard starts a shell whose script ends in awaitDeath. It returns the function that ends it.
-func startGuard(cmd *exec.Cmd) (stop func(), err error) {
+// startGuard starts a shell whose script ends in awaitDeath, and signals its end. It returns the function that ends it.
+func startGuard(cmd *exec.Cmd, ended chan struct{}) (stop func(), err error) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: deathSignal}
 	started, stopped := make(chan error), make(chan struct{})
 	go func() {
@@ -66,6 +67,7 @@ func startGuard(cmd *exec.Cmd) (stop func(), err error) {
 		err := startAndAwaitLine(cmd)
 		if started <- err; err == nil {
 			_ = cmd.Wait()
+			pause.Signal(ended)
 		}
 	}()
 	if err := <-started; err != nil {

@@ -25,6 +25,9 @@ type File struct {
 }
 
 func (fs *FS) Open(ctx context.Context, id rfs.InodeID, flags client.OpenFlags) (f *File, err error) {
+	if fs.isBarred(id) {
+		return nil, ErrDied
+	}
 	open := func(ctx context.Context, c *client.FS) error {
 		h, err := c.Open(ctx, id, flags)
 		if err == nil {

@@ -26,7 +26,7 @@ type passing interface {
 	Nonce() uint64
 	Unreported() []rfs.InodeID
 	IsReported(rfs.InodeID) bool
-	Adopt(ctx context.Context, ino rfs.InodeID, held []attr.LockSpec, dead []rfs.SessionID) (locked bool, err error)
+	Adopt(ctx context.Context, ino rfs.InodeID, writes bool, held []attr.LockSpec, dead []rfs.SessionID) (locked, writer bool, err error)
 	Disown(rfs.InodeID)
 	EndKilled(ctx context.Context, id rfs.SessionID, nonce uint64) error
 }

@@ -56,13 +56,13 @@ func (fs *FS) Stored(id rfs.InodeID) (end int64, stored bool) {
 	return end, stored && !lost && ok && meta.IsReported(id) && t.ctx.Err() == nil
 }
 
-// Fail makes all present handles of a file fail until they are closed.
-func (fs *FS) Fail(id rfs.InodeID, why string) {
+// Fail makes all present handles of a file fail with ErrDied until they are closed.
+func (fs *FS) Fail(id rfs.InodeID) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	if of := fs.files[id]; of != nil {
 		for _, f := range of.handles {
-			f.fail(loss(why))
+			f.fail(ErrDied)
 		}
 	}
 }
@@ -121,7 +121,7 @@ func (fs *FS) Succeed(ctx context.Context, x *handover.Client, dead map[rfs.Sess
 				meta.Disown(of.id)
 			}
 			if err == nil && of.handles[0].Size() < ends[of.id] {
-				fs.Fail(of.id, "the targets lack the end of the file")
+				fs.Fail(of.id)
 			}
 			return err
 		})
@@ -130,11 +130,19 @@ func (fs *FS) Succeed(ctx context.Context, x *handover.Client, dead map[rfs.Sess
 
 // adopt keeps a file and its locks from going with the dead sessions. It reports whether it has added an open.
 func (fs *FS) adopt(ctx context.Context, meta passing, of *openFile, held []attr.LockSpec, from []rfs.SessionID) (bool, error) {
-	var locked bool
+	if fs.isBarred(of.id) {
+		held = slices.DeleteFunc(held, vouches)
+	}
+	var locked, writer bool
 	err := persist(ctx, func() (err error) {
-		locked, err = meta.Adopt(ctx, of.id, held, from)
+		locked, writer, err = meta.Adopt(ctx, of.id, slices.ContainsFunc(of.handles, (*File).writes), held, from)
 		return err
 	})
+	for _, f := range of.handles {
+		if writer { // watches expect a writer's close
+			f.flags &^= client.OpenReadFirst
+		}
+	}
 	if cutShort(ctx, err) {
 		return false, err
 	}

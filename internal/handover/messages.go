@@ -200,10 +200,17 @@ type Wish struct {
 	Name   string
 }
 
-// A Loss is a change that has died with an earlier process. The next change of this user in this job fails.
+// A Loss is one error that is owed for a change that has died with an earlier process. The fields that are set say which
+// call fails:
+//
+//	User, Job          the next change or sync by that user in that job
+//	User, Job, PID     the same, by that process
+//	User, Job, Inode   their next open of the inode, or look-up in it
+//	Inode              its next sync
 type Loss struct {
 	Inode     rfs.InodeID
 	User, Job uint32 // as in fair.Key
+	PID       uint32
 }
 
 // Rings has the programs that bypass FUSE.

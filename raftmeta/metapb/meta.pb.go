@@ -4006,6 +4006,7 @@ type Adopt struct {
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
 	Dead          []uint32               `protobuf:"varint,2,rep,packed,name=dead,proto3" json:"dead,omitempty"`
 	Locks         []*LockSpec            `protobuf:"bytes,3,rep,name=locks,proto3" json:"locks,omitempty"`
+	Writes        bool                   `protobuf:"varint,4,opt,name=writes,proto3" json:"writes,omitempty"` // it will open the file for writing. Response.open says that a dead session has done so
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4059,6 +4060,13 @@ func (x *Adopt) GetLocks() []*LockSpec {
 		return x.Locks
 	}
 	return nil
+}
+
+func (x *Adopt) GetWrites() bool {
+	if x != nil {
+		return x.Writes
+	}
+	return false
 }
 
 // Settle ends the request of an earlier command (same nonce, wait_seq). A lock that
@@ -12623,11 +12631,12 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x04spec\x18\x02 \x01(\v2\x14.rfs.metapb.LockSpecR\x04spec\x12\x12\n" +
 	"\x04wait\x18\x03 \x01(\bR\x04wait\x12\x12\n" +
 	"\x04home\x18\x04 \x01(\bR\x04home\x12 \n" +
-	"\vpredecessor\x18\x05 \x01(\rR\vpredecessor\"]\n" +
+	"\vpredecessor\x18\x05 \x01(\rR\vpredecessor\"u\n" +
 	"\x05Adopt\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04dead\x18\x02 \x03(\rR\x04dead\x12*\n" +
-	"\x05locks\x18\x03 \x03(\v2\x14.rfs.metapb.LockSpecR\x05locks\"O\n" +
+	"\x05locks\x18\x03 \x03(\v2\x14.rfs.metapb.LockSpecR\x05locks\x12\x16\n" +
+	"\x06writes\x18\x04 \x01(\bR\x06writes\"O\n" +
 	"\x06Settle\x12\x19\n" +
 	"\bwait_seq\x18\x01 \x01(\x04R\awaitSeq\x12\x16\n" +
 	"\x06cancel\x18\x02 \x01(\bR\x06cancel\x12\x12\n" +

@@ -58,13 +58,14 @@ func (c *Client) EndSuccessor(ctx context.Context, id rfs.SessionID, nonce uint6
 // IsReported reports whether Settle would succeed at once.
 func (c *Client) IsReported(ino rfs.InodeID) bool { return c.For(ino).backlog.IsReported(ino) }
 
-// Adopt keeps a file of dead sessions until Disown, and reports whether it has also got their locks.
+// Adopt keeps a file of dead sessions until Disown, and reports whether it has also got their locks, and their place as
+// a writer. writes asks for that place.
 // It must precede all other requests for the file.
-func (c *Client) Adopt(ctx context.Context, ino rfs.InodeID, held []attr.LockSpec, dead []rfs.SessionID) (locked bool, err error) {
+func (c *Client) Adopt(ctx context.Context, ino rfs.InodeID, writes bool, held []attr.LockSpec, dead []rfs.SessionID) (locked, writer bool, err error) {
 	if attr.IsSnapshot(ino) || !c.service.Has(placement.Version9) {
-		return attr.IsSnapshot(ino), rfs.ErrUnsupported
+		return attr.IsSnapshot(ino), false, rfs.ErrUnsupported
 	}
-	op := &metapb.Adopt{Inode: uint64(ino)}
+	op := &metapb.Adopt{Inode: uint64(ino), Writes: writes}
 	for _, id := range dead {
 		op.Dead = append(op.Dead, uint32(id))
 	}
@@ -75,12 +76,12 @@ func (c *Client) Adopt(ctx context.Context, ino rfs.InodeID, held []attr.LockSpe
 	if c, err = c.in(ctx, ino); err == nil {
 		rep, err = c.service.Command(ctx, &metapb.Command{Session: uint32(c.Session()), Op: &metapb.Command_Adopt{Adopt: op}})
 	}
-	return rep.GetUntouched() != 0, inode("adopt", ino, err)
+	return rep.GetUntouched() != 0, rep.GetOpen() != nil, inode("adopt", ino, err)
 }
 
 // Disown undoes the open of Adopt. Release would not do, since the cache of names has not counted that open.
 func (c *Client) Disown(ino rfs.InodeID) {
-	op := &metapb.Close{Files: []*metapb.CloseOne{{Inode: uint64(ino), Mode: uint32(attr.OpenRead)}}}
+	op := &metapb.Close{Files: []*metapb.CloseOne{{Inode: uint64(ino), Mode: uint32(attr.OpenRead | attr.Passed)}}}
 	c.For(ino).backlog.Send(&metapb.Command{Time: time.Now().UnixNano(), Op: &metapb.Command_Close{Close: op}}, ino, nil)
 }
 

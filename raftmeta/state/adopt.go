@@ -20,15 +20,36 @@ func (ns *names) adopt(t *Tx, id rfs.SessionID, op *metapb.Adopt) *metapb.Respon
 	case !n.IsRegular() || id == 0:
 		return metapb.Refused(wire.StatusInvalid)
 	}
-	if ns.grants.opens[n.Inode][id] == nil {
-		o := &open{readers: 1, idle: true}
+	o, rep := ns.grants.opens[n.Inode][id], &metapb.Response{}
+	if o == nil {
+		o = &open{readers: 1, idle: true}
+		o.heir = op.GetWrites() && slices.ContainsFunc(op.GetDead(), func(dead uint32) bool {
+			old := ns.grants.opens[n.Inode][rfs.SessionID(dead)]
+			return old != nil && (old.writers > 0 || old.heir)
+		})
 		ns.grants.addOpen(n.Inode, id, o)
 		ns.grants.put(t, id, n.Inode, o)
 	}
-	if len(op.GetLocks()) > 0 && !ns.fileLocks.adopt(t, id, n.Inode, op) {
-		return &metapb.Response{}
+	if o.heir {
+		rep.Open = &metapb.OpenResult{}
 	}
-	return &metapb.Response{Untouched: uint32(attr.AllUses)}
+	if len(op.GetLocks()) == 0 || ns.fileLocks.adopt(t, id, n.Inode, op) {
+		rep.Untouched = uint32(attr.AllUses)
+	}
+	return rep
+}
+
+// noteDeadClose tells watches that a dead writer has closed a file, unless a successor goes on writing it.
+func (ns *names) noteDeadClose(t *Tx, ino rfs.InodeID) {
+	if len(ns.streams.byAccount) == 0 {
+		return
+	}
+	for _, o := range ns.grants.opens[ino] {
+		if o.heir {
+			return
+		}
+	}
+	ns.streams.noteClose(t, ino)
 }
 
 // adopt grants all locks of op or none. A dead session must still have locks of the file, or manage them: otherwise others

@@ -72,6 +72,7 @@ func (ns *names) close(t *Tx, id rfs.SessionID, op *metapb.Close) *metapb.Respon
 		n := max(f.GetCount(), 1)
 		if mode&attr.OpenRead != 0 {
 			o.readers -= min(n, o.readers)
+			o.heir = o.heir && mode&attr.Passed == 0
 		}
 		if mode&attr.OpenWrite != 0 {
 			o.writers -= min(n, o.writers)
@@ -129,7 +130,7 @@ func (ns *names) recovered(t *Tx, op *metapb.Recovered) *metapb.Response {
 	n := t.readAnyNode(rfs.InodeID(op.GetInode()))
 	x, waits := ns.grants.recover[rfs.InodeID(op.GetInode())]
 	if waits {
-		ns.streams.noteClose(t, rfs.InodeID(op.GetInode()))
+		ns.noteDeadClose(t, rfs.InodeID(op.GetInode()))
 	}
 	ns.grants.dropRecover(t, rfs.InodeID(op.GetInode()))
 	ns.cluster.seeClock(op.GetClock())

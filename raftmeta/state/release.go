@@ -74,10 +74,11 @@ func (ns *names) closeEnded(t *Tx, id rfs.SessionID, l *session, ino rfs.InodeID
 	if n := t.readNode(ino); l.died && o.writers > 0 && !o.idle && n != nil && (n.Nlink+n.ext.ghosts > 0 || stays) && n.IsRegular() {
 		ns.grants.addRecover(t, n)
 	}
-	if o.writers > 0 {
+	if o.writers > 0 || o.heir {
+		o.heir = false
 		t.markWritten(ino, true)
 		if _, later := ns.grants.recover[ino]; !later { // else the file counts as closed when its size is known
-			ns.streams.noteClose(t, ino)
+			ns.noteDeadClose(t, ino)
 		}
 	}
 	o.readers, o.writers = 0, 0

@@ -236,6 +236,7 @@ type open struct {
 	cache            attr.CacheMode
 	grant            uint64 // Raft index at which cache was granted
 	idle             bool   // the session has given the file up, and asks before it uses it again
+	heir             bool   // the session is about to take a dead writer's place (adopt.go); from cluster version 9 on
 	counted          stance // what the inode's tally currently counts for this open
 }
 
@@ -251,7 +252,7 @@ func (o *open) add(mode attr.OpenMode) {
 
 func (o *open) encode() []byte {
 	e := codec.NewEncoder(18)
-	e.U8(uint8(o.cache) | codec.Bit(o.idle)<<7)
+	e.U8(uint8(o.cache) | codec.Bit(o.heir)<<6 | codec.Bit(o.idle)<<7)
 	e.U32(o.readers)
 	e.U32(o.writers)
 	e.U64(o.grant)
@@ -261,7 +262,7 @@ func (o *open) encode() []byte {
 func decodeOpen(b []byte) (*open, error) {
 	d := codec.NewDecoder(b)
 	f := d.U8()
-	o := &open{cache: attr.CacheMode(f &^ 0x80), idle: f&0x80 != 0}
+	o := &open{cache: attr.CacheMode(f &^ 0xc0), heir: f&0x40 != 0, idle: f&0x80 != 0}
 	o.readers, o.writers, o.grant = d.U32(), d.U32(), d.U64()
 	if o.cache > attr.CacheNames {
 		return o, codec.ErrValue

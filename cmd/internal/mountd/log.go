@@ -1,6 +1,7 @@
 package mountd
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -50,6 +51,8 @@ func init() {
 	_ = f.Close() // the runtime has its own descriptor
 }
 
+var errNoLog = errors.New("mount option log")
+
 // mountLog returns the log of a mount on dir. path is the mount option log, or "".
 func mountLog(path, dir string, verbose bool) (*slog.Logger, func(), error) {
 	level := "info"
@@ -65,7 +68,7 @@ func mountLog(path, dir string, verbose bool) (*slog.Logger, func(), error) {
 	case err == nil:
 		return node.NewLogger(f, cfg), func() { _ = f.Close() }, nil
 	case path != "":
-		return nil, nil, fmt.Errorf("mount option log: %w", err)
+		return nil, nil, fmt.Errorf("%w: %w", errNoLog, err)
 	}
 	return slog.New(slog.DiscardHandler), func() {}, nil // a mount without a log is better than none
 }

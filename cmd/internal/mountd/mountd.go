@@ -163,7 +163,11 @@ func (p *process) configure() (err error) {
 	if p.cfg, err = p.Config(mo); err != nil {
 		return err
 	}
-	log, closeLog, err := mountLog(mo.Log, p.Dir, p.Verbose || mo.Debug)
+	return p.openLog(mo.Log)
+}
+
+func (p *process) openLog(path string) error {
+	log, closeLog, err := mountLog(path, p.Dir, p.Verbose || p.opts.Debug)
 	if err == nil {
 		p.log, p.closeLog = log, closeLog
 	}

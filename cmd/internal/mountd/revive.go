@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"rfs/internal/base/pause"
+	"rfs/internal/cli"
 	"rfs/internal/handover"
 	"rfs/mount"
 )
@@ -31,15 +32,24 @@ func backgroundEnv() []string { return append(os.Environ(), ReadyFD+"=none") }
 
 // Revive is Serve for a process that a mount's holder has started with ReviveFlag.
 func Revive(ctx context.Context, r Request) error {
+	const ends = "the mount ends: unmount, and mount again"
 	_ = os.WriteFile("/proc/self/comm", []byte("rfs"), 0) // a program that was replaced runs under a descriptor's number
 	p, began := newProcess(r), time.Now()
 	defer p.close()
 	err := p.configure()
-	if err != nil {
+	if errors.Is(err, errNoLog) || err != nil && p.openLog(p.opts.Log) != nil {
+		_ = p.openLog("") // the default never fails
+	}
+	if err != nil && !errors.Is(err, errNoLog) {
+		p.log.Error(ends, "err", err)
 		return err
 	}
+	first := mount.Config{Point: r.Dir, Successor: p.reviver()}
+	if first.Successor == nil {
+		return cli.Usage("mount --%s is for a mount's own use", ReviveFlag)
+	}
 	p.log.Error("the mount's process has died: programs wait for this one", "point", r.Dir)
-	p.m, err = mount.Revive(ctx, func(ctx context.Context, offer handover.Offer) (mount.Config, error) {
+	p.m, err = mount.Revive(ctx, first, func(ctx context.Context, offer handover.Offer) (mount.Config, error) {
 		p.offer = offer
 		if err := p.reconnect(ctx); err != nil {
 			return mount.Config{}, err
@@ -47,8 +57,11 @@ func Revive(ctx context.Context, r Request) error {
 		return p.mountConfig(), nil
 	})
 	if err != nil {
-		if p.log.Error("the mount ends: unmount, and mount again", "err", err); p.fs != nil {
+		if p.log.Error(ends, "err", err); p.fs != nil {
 			err = errors.Join(err, p.fs.End())
+		}
+		if device, _ := deviceOf(r.Dir); ctx.Err() != nil && device == p.offer.Device { // a signal asks for an unmount
+			return mount.Detach(r.Dir, true)
 		}
 		return err
 	}

@@ -13,9 +13,9 @@ import (
 
 // A Change says that a user has changed a file or a directory, and that only the process may know.
 type Change struct {
-	Inode rfs.InodeID
-	By    fair.Key
-	Lost  bool // the process has died, and no call of the user has failed for that yet
+	Inode  rfs.InodeID
+	By     fair.Key
+	Thread uint32 // 0 if unknown
 }
 
 // Changes has a Change from before a request begins until the servers have its effect.
@@ -27,11 +27,6 @@ type Changes struct {
 	count  atomic.Int64
 	added  chan struct{} // capacity 1
 	shards [64]shard
-
-	anyLost atomic.Bool
-	lostMu  sync.RWMutex
-	lostBy  map[fair.Key][]*Change
-	lostIn  map[rfs.InodeID][]*Change
 }
 
 type shard struct {
@@ -47,7 +42,7 @@ type Mark struct {
 }
 
 func newChanges(table *Table[Change]) *Changes {
-	cs := &Changes{table: table, added: make(chan struct{}, 1), lostBy: map[fair.Key][]*Change{}, lostIn: map[rfs.InodeID][]*Change{}}
+	cs := &Changes{table: table, added: make(chan struct{}, 1)}
 	for i := range cs.shards {
 		cs.shards[i].marks = map[Change]*Mark{}
 	}
@@ -59,8 +54,8 @@ func (cs *Changes) shard(ino rfs.InodeID) *shard {
 }
 
 // Begin records a request that is about to change an inode. The caller calls End of the result.
-func (cs *Changes) Begin(ino rfs.InodeID, by fair.Key) *Mark {
-	s, key := cs.shard(ino), Change{Inode: ino, By: by}
+func (cs *Changes) Begin(key Change) *Mark {
+	s := cs.shard(key.Inode)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	m := s.marks[key]
@@ -131,82 +126,10 @@ func (cs *Changes) settle(s *shard) {
 	}
 }
 
-// Lose makes all changes of a dead process lost. It first calls fail for each that has not been so.
-func (cs *Changes) Lose(fail func(Change)) {
+// Lose removes the changes of a dead process, each after a call of lost.
+func (cs *Changes) Lose(lost func(Change)) {
 	for _, c := range cs.table.All() {
-		if !c.Lost {
-			fail(*c)
-		}
-		cs.owe(c)
-	}
-}
-
-// Owe adds a lost change.
-func (cs *Changes) Owe(ino rfs.InodeID, by fair.Key) {
-	if !owes(cs, cs.lostIn, ino) || !owes(cs, cs.lostBy, by) { // each page of a mapping is refused by itself
-		cs.owe(cs.table.Add(Change{ino, by, true}))
-	}
-}
-
-func (cs *Changes) owe(c *Change) {
-	cs.lostMu.Lock()
-	defer cs.lostMu.Unlock()
-	c.Lost, cs.lostBy[c.By], cs.lostIn[c.Inode] = true, append(cs.lostBy[c.By], c), append(cs.lostIn[c.Inode], c)
-	cs.anyLost.Store(true)
-}
-
-// Owed returns the lost changes whose users have not been told.
-func (cs *Changes) Owed() (all []Change) {
-	cs.lostMu.RLock()
-	defer cs.lostMu.RUnlock()
-	for _, some := range cs.lostBy {
-		for _, c := range some {
-			all = append(all, *c)
-		}
-	}
-	return all
-}
-
-// TellUser reports, once, that changes of a user are lost. Their inodes count as told, too.
-func (cs *Changes) TellUser(by fair.Key) bool {
-	if !owes(cs, cs.lostBy, by) {
-		return false
-	}
-	cs.lostMu.Lock()
-	defer cs.lostMu.Unlock()
-	for _, c := range cs.lostBy[by] {
-		cs.forgetInode(c.Inode)
+		lost(*c)
 		cs.table.Remove(c)
 	}
-	delete(cs.lostBy, by)
-	cs.anyLost.Store(len(cs.lostBy) > 0)
-	return true
-}
-
-// TellInode reports, once, that changes of an inode are lost.
-func (cs *Changes) TellInode(ino rfs.InodeID) bool {
-	if !owes(cs, cs.lostIn, ino) {
-		return false
-	}
-	cs.lostMu.Lock()
-	defer cs.lostMu.Unlock()
-	cs.forgetInode(ino)
-	return true
-}
-
-// forgetInode leaves only the users to be told. lostMu is held.
-func (cs *Changes) forgetInode(ino rfs.InodeID) {
-	for _, c := range cs.lostIn[ino] {
-		c.Inode = 0
-	}
-	delete(cs.lostIn, ino)
-}
-
-func owes[K comparable](cs *Changes, lost map[K][]*Change, key K) bool {
-	if !cs.anyLost.Load() {
-		return false
-	}
-	cs.lostMu.RLock()
-	defer cs.lostMu.RUnlock()
-	return lost[key] != nil
 }

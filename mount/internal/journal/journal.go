@@ -1,7 +1,7 @@
 // Package journal owns the memory that outlives a mount's process. It is a memfd, which the mount's holder keeps open. A
 // successor finds in it what the kernel expects the mount to remember, and what may have been lost.
 //
-//	Head | Requests | Handles | Lockers | Locks | Dirs | Spaces | Jobs | Sessions | Changes
+//	Head | Requests | Changes | Handles | Lockers | Locks | Dirs | Spaces | Jobs | Sessions | Losses
 //
 // Each is a Table of records, in a sparse part of the file. The process may die between any two stores, so a record
 // counts only once it is complete. Its fields then change one by one, and any mix of them must make sense.
@@ -26,6 +26,7 @@ type Journal struct {
 	Head     *Head
 	Requests *Requests
 	Changes  *Changes
+	Losses   *Losses
 	Handles  *Table[Handle]
 	Lockers  *Table[Locker]
 	Locks    *Table[handover.Lock]
@@ -73,7 +74,7 @@ type Session struct {
 }
 
 // Each table has partSize bytes, which is enough for a million open files or directories.
-const partSize, parts = 64 << 20, 10
+const partSize, parts = 64 << 20, 11
 
 // Create returns a new journal.
 func Create() (*Journal, error) {
@@ -109,7 +110,7 @@ func Open(fd int) (*Journal, error) {
 	j.Requests, j.Changes = &Requests{table: newTable[Request](j, next())}, newChanges(newTable[Change](j, next()))
 	j.Handles, j.Lockers, j.Locks = newTable[Handle](j, next()), newTable[Locker](j, next()), newTable[handover.Lock](j, next())
 	j.Dirs, j.Spaces, j.Jobs = newTable[handover.Node](j, next()), newTable[InSpace](j, next()), newTable[Job](j, next())
-	j.Sessions = newTable[Session](j, next())
+	j.Sessions, j.Losses = newTable[Session](j, next()), newLosses(newTable[handover.Loss](j, next()))
 	return j, nil
 }
 

@@ -75,25 +75,38 @@ func TestOnlyUnstoredChangesAreLost(t *testing.T) {
 	cs := j.Changes
 	cs.IsStored = func(ino rfs.InodeID) bool {
 		if ino == overtaken {
-			cs.Begin(ino, ada).End()
+			cs.Begin(Change{ino, ada, 0}).End()
 		}
 		return ino != unstored
 	}
-	cs.Begin(stored, bob).End()
-	cs.Begin(unstored, ada).End()
-	cs.Begin(underWay, ada)
-	cs.Begin(overtaken, ada).End()
+	cs.Begin(Change{stored, bob, 0}).End()
+	cs.Begin(Change{unstored, ada, 0}).End()
+	cs.Begin(Change{underWay, ada, 0})
+	cs.Begin(Change{overtaken, ada, 0}).End()
 	cs.Synced(stored)
 	var lost []rfs.InodeID
-	for range 2 { // a second death fails no handle again, and forgets no user
+	for range 2 { // a second death fails no handle again
 		cs = must(Open(j.FD)).Changes
 		cs.Lose(func(c Change) { lost = append(lost, c.Inode) })
 	}
 	if !slices.Equal(lost, []rfs.InodeID{unstored, underWay, overtaken}) {
 		t.Errorf("%v are lost", lost)
 	}
-	told := []bool{cs.TellUser(bob), cs.TellInode(unstored), cs.TellInode(unstored), cs.TellUser(ada), cs.TellUser(ada)}
-	if !slices.Equal(told, []bool{false, true, false, true, false}) {
-		t.Errorf("calls fail: %v", told)
+}
+
+func TestNobodyUsesUpAnothersError(t *testing.T) {
+	j, ada, bob, thread := create(t), fair.Key{User: 1}, fair.Key{User: 2}, uint32(unix.Gettid())
+	j.Losses.Owe(7, ada, uint32(unix.Getpid()))
+	ls := must(Open(j.FD)).Losses
+	if ls.TellChange(bob, thread) || ls.TellLook(7, bob) || ls.TellLook(8, ada) || ls.TellSync(8) {
+		t.Error("another user or inode gets an error")
+	}
+	for _, want := range []bool{true, false} {
+		if got := []bool{ls.TellLook(7, ada), ls.TellChange(ada, 0), ls.TellChange(ada, thread), ls.TellSync(7)}; slices.Contains(got, !want) {
+			t.Errorf("calls fail: %v, want %v", got, want)
+		}
+	}
+	if left := must(Open(j.FD)).Losses; left.Any() {
+		t.Errorf("%v are left", left.All())
 	}
 }

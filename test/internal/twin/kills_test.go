@@ -82,7 +82,7 @@ func (s *story) lost() {
 	}
 	if got, _ := os.ReadFile(other.Name()); string(got) != "ab" {
 		s.has(other, ".b")
-		s.fails("the next change", os.Mkdir(s.a.point+"/next", 0o755))
+		s.fails("the next change", os.Chmod(s.a.point, 0o777))
 		s.check(os.Mkdir(s.a.point+"/next", 0o755))
 	}
 }
@@ -90,7 +90,7 @@ func (s *story) lost() {
 // Kills at any moment fail no reader, repeat no append, and lose no file without an error.
 func (s *story) anyMoment() {
 	want := bytes.Repeat([]byte("input"), 100_000)
-	s.check(errors.Join(os.WriteFile(s.b.point+"/read", want, 0o644), os.Mkdir(s.b.point+"/out", 0o755)))
+	s.check(errors.Join(os.WriteFile(s.b.point+"/read", want, 0o644), os.Mkdir(s.b.point+"/out", 0o755), os.WriteFile(s.b.point+"/lines", nil, 0o644)))
 	var made []int // without an error since
 	var kills atomic.Int32
 	var lines int
@@ -154,4 +154,22 @@ func (s *story) evicted() {
 	if _, err := os.Stat(s.a.point + "/any"); !errors.Is(err, unix.ENOTCONN) && !errors.Is(err, unix.ECONNABORTED) {
 		s.Errorf("the mount goes on: %v", err)
 	}
+}
+
+// A read lock must not vouch for a table that has lost its stores, as SQLite's on the index of a WAL would.
+func (s *story) barred() {
+	table := s.create("/index", "..")
+	s.check(errors.Join(table.Sync(), unix.FcntlFlock(table.Fd(), unix.F_SETLK, &unix.Flock_t{Type: unix.F_RDLCK})))
+	s.mapped(table, 2)[0] = 'a'
+	s.kill(unix.SIGKILL)
+	s.upgrade()
+	if got, _ := os.ReadFile(s.b.point + "/index"); string(got) == "a." {
+		return // the kernel has written the page in time
+	}
+	s.check(lockAll(s.open(s.b.point+"/index", os.O_RDWR), unix.F_OFD_SETLK))
+	s.fails("the next change", os.Chmod(s.a.point, 0o777))
+	_, err := os.ReadFile(table.Name())
+	s.fails("a new open", err)
+	table.Close()
+	s.has(s.open(table.Name(), os.O_RDONLY), "..")
 }

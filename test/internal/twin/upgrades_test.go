@@ -37,7 +37,7 @@ func TestSuccessors(t *testing.T) {
 	for name, tell := range map[string]func(*story){
 		"upgrade/handles": (*story).handles, "upgrade/busy": (*story).busy, "upgrade/broken": (*story).broken,
 		"kill/stored": (*story).stored, "kill/lost": (*story).lost, "kill/locks": (*story).locks,
-		"kill/any-moment": (*story).anyMoment, "kill/evicted": (*story).evicted,
+		"kill/any-moment": (*story).anyMoment, "kill/evicted": (*story).evicted, "kill/barred": (*story).barred,
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := &story{T: t, site: site}
