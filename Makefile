@@ -123,7 +123,7 @@ test-seeds: ## the tests of the packages that have random ones, with a new seed 
 	@scripts/deps.sh --optional test
 	@SEED=$(SEED) $(BUILD_ENV) $(TEST) plain seeded:$(SHARE)
 
-test-slurm: ## real jobs in a Slurm of three nodes on this machine: staging, quotas, requeue, dead nodes, a cluster of their own
+test-slurm: ## real jobs in a Slurm of three nodes on this machine: staging, quotas, requeue, dead nodes, a cluster of their own, upgrades under an MPI job
 	@scripts/deps.sh slurm
 	@$(MAKE) --no-print-directory build
 	slurm/test.sh

@@ -15,6 +15,7 @@ keep=
 # command (or /FILE, py.MODULE, or pc.LIBRARY of pkg-config):Debian package:Fedora/RHEL package
 need=("fusermount3:fuse3:fuse3")
 lint=("gcc:gcc libc6-dev:gcc glibc-devel" "py.numpy:python3-numpy:python3-numpy" "py.mypy:python3-mypy:python3-mypy")
+slurm=("slurmctld:slurm-wlm:slurm-slurmctld slurm-slurmd" "munged:munge:munge")
 case $for_what in
 demo) ;;
 figures) need+=("curl:curl:curl" "gnuplot:gnuplot-nox:gnuplot" "mkfs.xfs:xfsprogs:xfsprogs") ;&
@@ -24,8 +25,8 @@ programs) # Debian has no pyarrow
 		"gcc:gcc libc6-dev:gcc glibc-devel" "gfortran:gfortran:gcc-gfortran" "samtools:samtools:samtools" "git:git:git" "tar:tar:tar"
 		"py.zarr:python3-zarr:python3-zarr" "mpicc:openmpi-bin libopenmpi-dev:openmpi-devel" "/usr/include/pnetcdf.h:libpnetcdf-dev:")
 	;;
-site) need+=("sshd:openssh-server:openssh-server" "ssh:openssh-client:openssh-clients" "tc:iproute2:iproute iproute-tc" "mkfs.ext4:e2fsprogs:e2fsprogs" "pgrep:procps:procps-ng" "jq:jq:jq") ;&
-slurm) need+=("slurmctld:slurm-wlm:slurm-slurmctld slurm-slurmd" "munged:munge:munge") ;;
+site) need+=("sshd:openssh-server:openssh-server" "ssh:openssh-client:openssh-clients" "tc:iproute2:iproute iproute-tc" "mkfs.ext4:e2fsprogs:e2fsprogs" "pgrep:procps:procps-ng" "jq:jq:jq" "${slurm[@]}") ;;
+slurm) need+=("${slurm[@]}" "py.mpi4py:python3-mpi4py:python3-mpi4py-openmpi" "pkg-config:pkg-config:pkgconf-pkg-config" "pc.pmix:libpmix-dev:pmix-devel" "pgrep:procps:procps-ng") ;; # srun loads libpmix.so
 s3) need+=("curl:curl:curl" "aws:awscli:awscli2" "rclone:rclone:rclone" "s3cmd:s3cmd:s3cmd" "py.boto3:python3-boto3:python3-boto3") ;; # Debian has no pyarrow
 packages)
 	need=("gcc:gcc libc6-dev:gcc glibc-devel" "objdump:binutils:binutils" "pkg-config:pkg-config:pkgconf-pkg-config"

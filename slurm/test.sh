@@ -1,20 +1,23 @@
 #!/usr/bin/env bash
 # usage: slurm/test.sh
 # Runs real jobs in a Slurm of three nodes on this machine, beside `rfs dev`: first with the burst buffer plugin, then with
-# prolog and epilog, and then with a cluster on the job's own nodes. It needs root, and Debian's slurm-wlm and munge. Everything that it starts ends with it.
+# prolog and epilog, and then with a cluster on the job's own nodes. Last, an MPI job runs while rfs is upgraded and a mount is killed.
+# It needs root, and the packages of `scripts/deps.sh slurm`. Everything that it starts ends with it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 [ "$(id -u)" = 0 ] || { echo "slurm: needs root" >&2; exit 1; }
 for p in slurmctld slurmd munged; do
 	PATH=$PATH:/usr/sbin command -v $p >/dev/null || { echo "slurm: $p is missing: apt-get install slurm-wlm munge" >&2; exit 1; }
 done
+/usr/bin/python3 -c 'import mpi4py' 2>/dev/null || { echo "slurm: mpi4py is missing: apt-get install python3-mpi4py" >&2; exit 1; }
 dir=$(mktemp -d /var/tmp/rfs-slurm.XXXXXX) # whatever TMPDIR says: not in /tmp, which a job may have for itself
 chmod 755 "$dir"
 umask 022
 install -D -m 755 bin/rfs "$dir/bin/rfs" # the owners of jobs may have no way to the sources
 mkdir -m 1777 "$dir/tmp"
 export PATH=$dir/bin:$PATH:/usr/sbin SLURM_CONF=$dir/slurm.conf RFS_CONFIG=$dir/data/client.toml TMPDIR=$dir/tmp
-ports=$((20000 + $$ % 3000 * 4)) # below those that the kernel gives to outgoing connections
+ports=$((20000 + $$ % 1500 * 8)) # below those that the kernel gives to outgoing connections
+servers=()
 
 stop_slurm() {
 	local f pids=
@@ -32,6 +35,7 @@ cleanup() {
 	[ ! -s "$dir/run/munged.pid" ] || kill "$(cat "$dir/run/munged.pid")"
 	awk -v d="$dir/scratch/" 'index($5, d) == 1 { print $5 }' /proc/self/mountinfo | while read -r m; do umount -l "$m"; done
 	[ -z "${dev:-}" ] || { kill -INT "$dev"; wait "$dev"; }
+	[ ${#servers[@]} = 0 ] || { kill "${servers[@]}"; wait "${servers[@]}"; }
 	for p in $(grep -lsz "$dir" /proc/[0-9]*/environ); do kill -KILL "$(basename "${p%/environ}")" 2>/dev/null; done # what a killed slurmd left
 	rm -rf --one-file-system "$dir"
 	exit $rc
@@ -326,3 +330,120 @@ wait_job "$first"
 scancel "$second"
 wait_job "$second"
 say "job_container/tmpfs: each job has a /tmp of its own on rfs, sees its space, and does not hold up the epilog of another"
+
+# 5. An MPI job goes on while all servers and mounts are upgraded, and a mount's process is killed
+# `rfs dev` is one process, so three daemons take its place. The prolog finds their configuration in the same file.
+stop_slurm
+kill -INT "$dev"
+wait "$dev"
+dev=
+install_release() { install -m 755 bin/rfs bin/rfsd "$dir/bin/"; } # as new files, like a package
+runs_installed() { [ "/proc/$1/exe" -ef "$dir/bin/$2" ]; }
+start_server() {
+	rfsd run --config "$dir/s$1/rfsd.toml" >>"$dir/log/s$1" 2>&1 </dev/null &
+	servers[$1]=$!
+}
+quietly() { "$@" >>"$dir/log/commands" 2>&1; }
+targets_up() { [ "$(rfs target ls | grep -cw up)" = 6 ]; }
+healthy() { targets_up && grep -q 'health: ok' <<<"$(rfs status)"; }
+install_release
+quietly rfsd cluster key "$dir/private/key"
+printf 'key_file = "%s"\nmeta = ["127.0.0.1:%d", "127.0.0.1:%d", "127.0.0.1:%d"]\n' "$dir/private/key" $((ports + 4)) $((ports + 5)) $((ports + 6)) >"$RFS_CONFIG"
+for s in 1 2 3; do
+	mkdir -p "$dir/s$s"/{a,b}
+	cat >"$dir/s$s/rfsd.toml" <<-END
+		[cluster]
+		$(cat "$RFS_CONFIG")
+		[node]
+		roles = ["meta", "storage"]
+		failure_domain = "s$s"
+		listen = "127.0.0.1:$((ports + 3 + s))"
+		advertise = "127.0.0.1:$((ports + 3 + s))"
+		socket = "$dir/s$s/sock"
+		state_dir = "$dir/s$s/state"
+		[transport]
+		arena = "64MiB"
+		window = "16MiB"
+		[http]
+		listen = ""
+		[meta]
+		dir = "$dir/s$s/meta"
+		$(printf '[[storage.target]]\ndir = "%s"\ncapacity = "2GiB"\n' "$dir/s$s"/{a,b})
+	END
+	start_server $s
+done
+eventually "the cluster exists" quietly rfsd cluster init --config "$dir/s1/rfsd.toml"
+eventually "the targets are up" targets_up
+quietly rfs pool create default ec:4+2
+
+in_node=
+printf 'RFS_MOUNT=%s/$SLURMD_NODENAME\n' "$dir/scratch" >"$dir/rfs.conf"
+mkdir -m 1777 "$dir"/tmp/n{1,2,3} # PMIx makes a directory of the same name on each node
+configure FirstJobId=4000 TmpFS="$dir/tmp/%n" PrologFlags=Alloc "${scripts[@]}"
+events=$dir/events
+install -d -o daemon "$events"
+install -m 644 -o daemon /dev/null "$events/steps"
+install -m 644 slurm/test_job.py "$dir/"
+# The nodes share this machine and its processors, so MPI uses loopback, and yields while it waits.
+mpi=$(submit daemon "set -e
+export OMPI_MCA_pml=ob1 OMPI_MCA_btl=self,tcp OMPI_MCA_btl_tcp_if_include=lo OMPI_MCA_mpi_yield_when_idle=1
+srun --mpi=pmix --kill-on-bad-exit /usr/bin/python3 -m mpi4py $dir/test_job.py run $events
+touch $events/stopped
+until [ -e $events/copied ]; do sleep 0.1; done" -N3 --no-requeue)
+# in_job COMMAND...: runs a command for `eventually`, which need not wait for a job that has failed.
+in_job() {
+	! ended "$mpi" || fail "the MPI job has ended early: $(cat "$dir/out/$mpi")"
+	"$@"
+}
+steps() { wc -l <"$events/steps"; }
+has_steps() { [ "$(steps)" -ge "$1" ]; }
+goes_on() { eventually "the job goes on after $1" in_job has_steps $(($(steps) + 6)); } # it keeps one of 5 checkpoints
+mount_pid() { pgrep -f " mount .* $dir/scratch/$1/$mpi\$"; }
+gone() { ! grep -qv Z <<<"$(ps -o state= -p "$*" || echo Z)"; }
+# note_processes NODE: adds the mount's process, its holder and its watchdog to those that must end.
+processes=()
+note_processes() {
+	local pid holder watchdog
+	pid=$(mount_pid "$1") && holder=$(pgrep -P "$pid" -f 'fuse-holder$') && watchdog=$(pgrep -P "$pid" -f 'fuse-watchdog$') ||
+		fail "the mount of $1 lacks its process, its holder or its watchdog"
+	processes+=("$pid" "$holder" "$watchdog")
+}
+goes_on "its start"
+
+install_release
+for s in 1 2 3; do
+	kill "${servers[s]}"
+	wait "${servers[s]}"
+	start_server $s
+	goes_on "the restart of s$s"
+	eventually "s$s is back" in_job healthy
+	runs_installed "${servers[s]}" rfsd || fail "s$s runs the old program"
+done
+for n in n1 n2 n3; do
+	note_processes $n
+	! runs_installed "$(mount_pid $n)" rfs || fail "the mount of $n has nothing to upgrade to"
+	quietly rfs mount --upgrade "$dir/scratch/$n/$mpi"
+	eventually "the old processes of $n have ended" gone "${processes[@]: -3}"
+	goes_on "the upgrade of $n"
+	runs_installed "$(mount_pid $n)" rfs || fail "the mount of $n runs the old program"
+	note_processes $n
+done
+
+touch "$events/pause"
+eventually "the ranks have synced" in_job test -e "$events/paused"
+kill -KILL "$(mount_pid n2)"
+touch "$events/killed"
+goes_on "the kill"
+note_processes n2
+
+touch "$events/stop"
+eventually "the ranks have ended" in_job test -e "$events/stopped"
+quietly rfs get -r ":/jobs/$mpi" "$dir/results" # from the servers, past the caches of the mounts
+touch "$events/copied"
+/usr/bin/python3 slurm/test_job.py check "$dir/results" "$(steps)" || fail "the results of the MPI job are wrong"
+wait_job "$mpi"
+eventually "the mounts' processes, holders and watchdogs have ended" gone "${processes[@]}"
+if mount_pid 'n.'; then fail "a successor outlives the epilog"; fi
+if grep "$dir/scratch/n./$mpi " /proc/self/mountinfo || compgen -G "$dir/scratch/n?/$mpi"; then fail "the epilog leaves a mount or its directory"; fi
+[ -z "$(sinfo -h -t drain -o %N)" ] || fail "nodes are drained: $(sinfo -R)"
+say "an MPI job outlives the upgrade of all servers and mounts and the kill of a mount: its $(steps) steps are right, and it leaves nothing"
