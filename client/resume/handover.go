@@ -68,7 +68,7 @@ func (fs *FS) Export(ctx context.Context, files []*File) (x handover.Client, err
 // A sync reports a loss only once, so the handle keeps that for its program.
 func (f *File) syncToPass(ctx context.Context) error {
 	h := f.handle.Load()
-	if f.err() != nil || !h.IsWriter() || !h.NeedsSync() {
+	if f.failed.Load() != nil || !h.IsWriter() || !h.NeedsSync() {
 		return nil
 	}
 	err := h.Sync(ctx)

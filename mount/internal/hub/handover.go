@@ -161,7 +161,7 @@ func awaitOrder(conn syscall.Conn) {
 	if raw, err := conn.SyscallConn(); err == nil {
 		_ = raw.Read(func(fd uintptr) bool { // the read fails for the same reason
 			_, _, err := unix.Recvfrom(int(fd), make([]byte, 1), unix.MSG_PEEK|unix.MSG_DONTWAIT)
-			return err != unix.EAGAIN //nolint:errorlint // a system call wraps nothing
+			return err != unix.EAGAIN
 		})
 	}
 }
