@@ -100,7 +100,14 @@ func OpenIn(shared *arena.Arena, cfg config.Client, id config.Identity, log *slo
 // observed returns a transport that records metrics for its calls. Once the client has a session, refused connections
 // are retried, because the client may receive a new key soon.
 func (c *Cluster) observed() transport.Transport {
-	return &observedTransport{c.Transport, func() bool { return c.frames.Session() != 0 }}
+	var warnedAt atomic.Int64 // in minutes
+	return &observedTransport{c.Transport, func(refusal error) bool {
+		waits := c.frames.Session() != 0
+		if now := time.Now().Unix() / 60; waits && c.log != nil && warnedAt.Swap(now) != now {
+			c.log.Warn("a server refuses this client, which tries again", "err", refusal)
+		}
+		return waits
+	}}
 }
 
 // Files opens a session and returns a client of the cluster's files.

@@ -25,11 +25,11 @@ type observedTransport struct {
 	t transport.Transport
 	// retryRefused, if set, reports whether a refused connection should be retried. A client with a session waits for
 	// a new key, just as it waits for a server that is down.
-	retryRefused func() bool
+	retryRefused func(refusal error) bool
 }
 
 func (o *observedTransport) asTransient(err error) error {
-	if errors.Is(err, transport.ErrRefused) && o.retryRefused != nil && o.retryRefused() {
+	if errors.Is(err, transport.ErrRefused) && o.retryRefused != nil && o.retryRefused(err) {
 		return fmt.Errorf("%w: %v", transport.ErrBroken, err) //nolint:errorlint // callers must not see ErrRefused here, which is final
 	}
 	return err

@@ -19,7 +19,7 @@ func (refusing) Dial(context.Context, transport.Addr) (transport.Conn, error) {
 // A refused client waits for its new key if it has a session. Without a session it gets the error at once.
 func TestRefusalMayPass(t *testing.T) {
 	session := false
-	tr := &observedTransport{refusing{}, func() bool { return session }}
+	tr := &observedTransport{refusing{}, func(error) bool { return session }}
 	if _, err := tr.Dial(t.Context(), transport.Addr{}); !errors.Is(err, transport.ErrRefused) {
 		t.Errorf("before a session: %v", err)
 	}
