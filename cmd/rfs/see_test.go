@@ -19,13 +19,14 @@ import (
 	"strings"
 	"testing"
 
+	"rfs/cmd/internal/admin"
 	"rfs/cmd/internal/doctor"
-	"rfs/cmd/internal/mountd"
 	"rfs/internal/cli"
 	"rfs/internal/config"
 	"rfs/internal/diskcache"
 	"rfs/internal/host/hosttest"
 	"rfs/internal/observe/overview"
+	"rfs/mount"
 	"rfs/node"
 	"rfs/verbs/roce/rocetest"
 )
@@ -163,10 +164,15 @@ func TestDashboard(t *testing.T) {
 	}
 }
 
-// mountBeside gives the process the metrics of a mount and of a cache on disk, until the test ends.
+// mountBeside gives the process the metrics of a mount with a holder and of a cache on disk, until the test ends.
 func mountBeside(t *testing.T, d *node.DevCluster) {
 	hosttest.Needs(t, hosttest.Mounts)
-	m, err := mountd.MountDev(t.Context(), d, t.TempDir(), slog.New(slog.DiscardHandler))
+	log := slog.New(slog.DiscardHandler)
+	files, err := admin.Open(t.Context(), d.ClientConfig(), log)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m, err := mount.Mount(mount.Config{FS: files.FS, Point: t.TempDir(), Source: "rfs", Options: mount.DefaultOptions(os.Geteuid() == 0), Log: log, Successor: exec.Command("true")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -174,7 +180,7 @@ func mountBeside(t *testing.T, d *node.DevCluster) {
 	cache := diskcache.Open(diskcache.Config{Dir: func() (diskcache.Dir, error) { return diskcache.Private(dir) }, Name: dir, Size: 64 << 20})
 	t.Cleanup(func() {
 		cache.Close()
-		if err := errors.Join(m.Unmount(context.Background()), m.Files.End()); err != nil {
+		if err := errors.Join(m.Unmount(context.Background()), files.End()); err != nil {
 			t.Error(err)
 		}
 	})

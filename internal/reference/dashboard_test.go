@@ -48,6 +48,9 @@ func graphOf(m metric) graph {
 	if i := slices.Index(labels, "job"); i >= 0 { // Prometheus has a label of that name, and renames this one
 		labels[i] = "exported_job"
 	}
+	if len(labels) == 0 {
+		labels = []string{"instance"}
+	}
 	by := strings.Join(labels, ", ")
 	g.legend = "{{" + strings.Join(labels, "}} {{") + "}}"
 	switch bytes := strings.Contains(m.name, "_bytes"); {

@@ -149,10 +149,10 @@ var families = []family{
 	{"rfs_way_bytes_total", "Bytes that all clients read and wrote, by their way: fuse, ring, s3, or copy (rfs put and rfs get). From the metadata leader.", counter, []string{"way", "op"}},
 	{"rfs_quota_used", "Part of a quota that is used, of its bytes or its files, whichever is more. From the leader of each metadata group: of its 100 fullest.", gauge, []string{"quota"}},
 
-	{"rfs_mount_bytes_total", "Bytes that programs read and wrote through this mount, by their way: fuse or ring. From mounts, as the next four.", counter, []string{"way", "op"}},
+	{"rfs_mount_bytes_total", "Bytes that programs read and wrote through this mount, by their way: fuse or ring. From mounts, as the next five.", counter, []string{"way", "op"}},
 	{"rfs_ring_fallbacks_total", "Requests that a ring sent back, by reason: cached (the page cache answers faster), mapped (a program may have stored into a mapping of the file), privileged (a write to a file with set-ID bits or capabilities), unbound (a descriptor of the file was closed; the program binds it again). The first two then go through FUSE.", counter, []string{"reason"}},
 	{"rfs_ring_refusals_total", "Sessions, rings and buffers that programs did not get, by the mount option that limits them: rings or ring_memory.", counter, []string{"limit"}},
-	{"rfs_mount_unstored", "Files and directories with changes that would be lost if the process of this mount were killed now.", gauge, nil},
+	{"rfs_mount_unstored", "Changes that would be lost if the process of this mount were killed now: one for each file or directory and thread. Only from mounts in the background.", gauge, nil},
 	{"rfs_ring_objects", "What programs hold of this mount: sessions (one for each process), rings, buffers.", gauge, []string{"kind"}},
 	{"rfs_ring_memory_bytes", "Memory of the rings and buffers: used by all users, and the limit of one.", gauge, []string{"kind"}},
 
