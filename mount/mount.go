@@ -108,6 +108,7 @@ func Mount(cfg Config) (*Server, error) {
 		cfg.Log.Warn("with cache=none this kernel (before Linux 6.6) refuses most shared mappings: programs that need them, such as SQLite with a WAL, need cache=auto")
 	}
 	s.fs.pins.own.enterDir()
+	s.fs.pins.causeProbe()
 	if s.fs.fullRead < cfg.Options.MaxRead {
 		cfg.Log.Info("with cache=page or before Linux 5.11, reads and writes of 1 MiB take two requests each, which is slower: give the mount CAP_SYS_RESOURCE, or set the sysctl fs.pipe-max-size to 2097152")
 	}

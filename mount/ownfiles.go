@@ -62,6 +62,7 @@ type ownFile struct {
 
 const (
 	ownDir    = 1<<inodeBits - 1 // node id of the hidden directory: the highest inode number
+	ownProbe  = ownDir - 1       // node id of the file for pins.causeProbe
 	ownHandle = 0                // no other handle has this number
 )
 

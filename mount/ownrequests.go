@@ -105,7 +105,9 @@ func (r *ownRequests) Open(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.Op
 // Read refuses READs on the mount's own handle, which is meant to get only pages that are already cached.
 func (r *ownRequests) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
 	if in.Fh == ownHandle {
-		if len(buf) > unix.Getpagesize() { // programs would read the unfilled pages of a read-ahead one by one
+		if in.NodeId == ownProbe {
+			r.pins.probe(ownProbe, int64(in.Offset), len(buf))
+		} else if len(buf) > unix.Getpagesize() { // programs would read the unfilled pages of a read-ahead one by one
 			go r.pages.dropAll(node(in.NodeId), int64(in.Offset), int64(len(buf)))
 		}
 		return nil, fuse.ENODATA

@@ -87,15 +87,34 @@ func (p *pins) Close() {
 	p.own.close()
 }
 
-// beforeFill calls Watch.BeforeFill. On the first read-ahead it also tests whether the kernel lets unfilled pages be
-// retrieved. The version number cannot tell, because updates of old kernels have fixed that.
+// beforeFill calls Watch.BeforeFill.
 func (p *pins) beforeFill(ctx context.Context, ino rfs.InodeID, off int64, n int) error {
+	p.probe(ino, off, n)
+	return p.BeforeFill(ctx, ino, off, n)
+}
+
+// probe tests during the first read-ahead whether the kernel lets unfilled pages be retrieved. The version number cannot
+// tell, because updates of old kernels have fixed that.
+func (p *pins) probe(ino rfs.InodeID, off int64, n int) {
 	if n > unix.Getpagesize() && p.probed.CompareAndSwap(false, true) {
 		if got, err := p.dev.retrieve(ino, off, 1, nil); got == 0 && err == nil {
 			p.Trust()
 		}
 	}
-	return p.BeforeFill(ctx, ino, off, n)
+}
+
+// causeProbe reads a file that only the mount sees. Programs may cause no read-ahead, since their pages can come from
+// write(2), or from a predecessor.
+func (p *pins) causeProbe() {
+	if p.probed.Load() {
+		return
+	}
+	own := &ownFile{ino: ownProbe, size: int64(2 * unix.Getpagesize()), opened: make(chan struct{})}
+	if p.own.open(own); own.err == nil { // otherwise a program's read-ahead has to do
+		defer p.own.enter(own)()
+		_, _ = own.file.ReadAt(make([]byte, own.size), 0) // ownRequests.Read refuses it
+		own.close()
+	}
 }
 
 // beforeStores is called during a READ for a writable mapping, while its pages are locked. If the kernel lets unfilled

@@ -83,6 +83,7 @@ func Revive(ctx context.Context, first Config, connect func(context.Context, han
 	}
 	j.Head.Starts = 0
 	s.repeat(pending, suspects)
+	go s.fs.pins.causeProbe()
 	return s, nil
 }
 

@@ -67,6 +67,7 @@ func TakeOver(ctx context.Context, cfg Config, conn *net.UnixConn) (*Server, err
 	s.dev.replay(requests)
 	s.start()
 	s.fs.rings.hub.Resume()
+	go s.fs.pins.causeProbe()
 	return s, nil
 }
 

@@ -180,7 +180,7 @@ func (s *story) busy() {
 	ring, err := rfsclient.OpenRing(s.a.point)
 	s.check(err)
 	defer ring.Close()
-	buffer, byRing, log := ring.Alloc(size), s.create("/ring", ""), s.open(s.a.point+"/log", os.O_WRONLY|os.O_CREATE|os.O_APPEND)
+	buffer, byRing, log := ring.Alloc(size), s.create("/ring", ""), s.open(s.a.point+"/log", os.O_WRONLY|os.O_CREATE|os.O_TRUNC|os.O_APPEND)
 	two := strings.Repeat("a", size) + strings.Repeat("b", size)
 	input := s.open(s.create("/two", two).Name(), os.O_RDONLY|unix.O_DIRECT)
 	output, got := s.create("/buffer", two[:size]), make([]byte, size)
