@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -23,6 +22,7 @@ import (
 	"rfs/client/internal/work"
 	"rfs/internal/base/parallel"
 	"rfs/internal/base/random"
+	"rfs/internal/host"
 	"rfs/internal/observe/trace"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -85,8 +85,7 @@ func (c *Config) defaults() error {
 	c.SlowRead = cmp.Or(c.SlowRead, 250*time.Millisecond)
 	c.WriteBehind = cmp.Or(c.WriteBehind, 5*time.Second)
 	if c.Name == "" {
-		host, _ := os.Hostname()
-		c.Name = fmt.Sprintf("%s:%d", host, os.Getpid())
+		c.Name = host.ProcessName()
 	}
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	return errors.Join(errs...)

@@ -15,11 +15,11 @@ import (
 // indebted is a metadata client whose callers are always in debt.
 type indebted struct {
 	limitedMeta
-	waited bool
+	waited, paced bool // for all of the debt; for the part beyond a listing's lead
 }
 
 func (m *indebted) Debt(context.Context) (func(int), bool) {
-	return func(ahead int) { m.waited = ahead == 0 }, true
+	return func(ahead int) { m.waited, m.paced = ahead == 0, ahead == listingAhead }, true
 }
 
 // A request is written as its operation and its inode, or the inode that it finds. Capitals are directories, and "!"
@@ -38,10 +38,13 @@ func TestAThreadPaysItsDebtOutsideTheLocksOfTheKernel(t *testing.T) {
 		fs.limited.meta = meta
 		for i, request := range strings.Fields(requests) {
 			op, name, _ := strings.Cut(request, ":")
-			meta.waited = false
+			meta.waited, meta.paced = false, false
 			c := fs.begin(op, nil, &fuse.InHeader{NodeId: uint64(name[0])})
 			if meta.waited != strings.HasSuffix(name, "!") || fair.MayOwe(c) == (op == "write" || op == "flush") {
 				t.Errorf("%s, request %d, %s: waited %v, may owe %v", what, i, request, meta.waited, fair.MayOwe(c))
+			}
+			if meta.paced != (op == "readdir") {
+				t.Errorf("%s, request %d, %s: paced as a listing: %v", what, i, request, meta.paced)
 			}
 			if op == "lookup" && name < "a" {
 				fs.foundInDebt(c, &fuse.EntryOut{NodeId: c.node, Attr: fuse.Attr{Mode: attr.TypeDir}})

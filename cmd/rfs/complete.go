@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"rfs/cmd/internal/admin"
+	"rfs/internal/host"
 	"rfs/node"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
@@ -36,7 +36,7 @@ func (o *options) complete(list func(context.Context, *node.Cluster) []string) c
 func clientNodes(ctx context.Context, cl *node.Cluster) (names []string) {
 	all, _ := cl.Meta.Sessions(ctx)
 	for i := range all {
-		names = append(names, admin.HostOf(&all[i]))
+		names = append(names, host.Of(all[i].Name))
 	}
 	return names
 }

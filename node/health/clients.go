@@ -2,9 +2,9 @@ package health
 
 import (
 	"fmt"
-	"strings"
 	"time"
 
+	"rfs/internal/host"
 	"rfs/raftmeta/attr"
 )
 
@@ -28,8 +28,8 @@ func (p *Picture) holdUp(h *attr.HoldUp) Problem {
 		Text:    fmt.Sprintf("others wait for client %s, which does not give back %s", h.Client, what),
 		Remedy:  fmt.Sprintf("see whose process it is, and whether it or its host hangs; `rfs client evict %d` ends it, and loses what it has not written", h.Session),
 		Command: "rfs client ls"}
-	if at := strings.LastIndexByte(h.Client, ':'); at > 0 {
-		x.Command = on(h.Client[:at], "ps -o user,lstart,args -p "+Quote(h.Client[at+1:]))
+	if node, pid := host.SplitProcess(h.Client); pid != "" {
+		x.Command = on(node, "ps -o user,lstart,args -p "+Quote(pid))
 	}
 	return x
 }

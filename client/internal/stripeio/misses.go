@@ -46,7 +46,11 @@ func (ts *Targets) reportMisses(to lag.Leader) {
 
 // misses returns none if most nodes are silent: the client then has trouble of its own.
 func (ts *Targets) misses() (all []miss) {
-	m, index := ts.Map(), map[rfs.NodeID]int{}
+	m := ts.Map()
+	if m.UpTargets() == len(m.Targets) {
+		return nil
+	}
+	index := map[rfs.NodeID]int{}
 	nodes, silent := map[rfs.NodeID]bool{}, map[rfs.NodeID]bool{}
 	for i := range m.Targets {
 		t := &m.Targets[i]

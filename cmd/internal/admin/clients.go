@@ -10,17 +10,10 @@ import (
 
 	"rfs"
 	"rfs/internal/cli"
+	"rfs/internal/host"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 )
-
-// HostOf returns the node of a session, whose name is HOST:PROCESS.
-func HostOf(s *attr.SessionInfo) string {
-	if i := strings.LastIndexByte(s.Name, ':'); i > 0 {
-		return s.Name[:i]
-	}
-	return s.Name
-}
 
 // Evict ends and returns the sessions that name selects: one session by its number, or all sessions of a node.
 func Evict(ctx context.Context, cl *node.Cluster, name string) ([]attr.SessionInfo, error) {
@@ -47,8 +40,8 @@ func clientsOf(all []attr.SessionInfo, name string) (found []attr.SessionInfo) {
 		if err == nil && uint64(s.ID) == id {
 			return all[i : i+1]
 		}
-		label, _, _ := strings.Cut(HostOf(s), ".")
-		if name == s.Name || strings.EqualFold(name, HostOf(s)) || strings.EqualFold(name, label) {
+		label, _, _ := strings.Cut(host.Of(s.Name), ".")
+		if name == s.Name || strings.EqualFold(name, host.Of(s.Name)) || strings.EqualFold(name, label) {
 			found = append(found, *s)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"rfs"
 	"rfs/internal/base/parallel"
 	"rfs/internal/cli"
+	"rfs/internal/host"
 	"rfs/internal/observe/trace"
 	"rfs/node"
 	"rfs/placement"
@@ -298,7 +299,7 @@ func (c *collector) askRequests(ctx context.Context, d *daemon) {
 // explain splits the duration of an operation into parts. Time outside of any step is attributed to the client.
 func (c *collector) explain(x *reportedOp) TracedOp {
 	out := TracedOp{
-		ID: TraceID(x.GetId()), Began: x.began, Host: HostOf(&attr.SessionInfo{Name: x.GetClient()}), Client: x.GetClient(), Job: x.GetJob(),
+		ID: TraceID(x.GetId()), Began: x.began, Host: host.Of(x.GetClient()), Client: x.GetClient(), Job: x.GetJob(),
 		UID: x.op.UID, PID: x.op.PID, Op: x.op.Name, Inode: x.op.Inode, Bytes: x.op.Bytes, Error: x.op.Error, Took: time.Duration(x.GetTook()), Steps: []TracedStep{},
 	}
 	for _, s := range x.op.Steps {

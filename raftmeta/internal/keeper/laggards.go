@@ -11,6 +11,7 @@ import (
 	"rfs"
 	"rfs/internal/base/parallel"
 	"rfs/internal/base/pause"
+	"rfs/internal/host"
 	"rfs/internal/linkprobe"
 	"rfs/internal/observe/lag"
 	"rfs/placement"
@@ -90,7 +91,7 @@ func newLaggards(t *term, r *Reach) *Laggards {
 // Reported takes the encoded lag.Reports of a session, or with 0 of a storage daemon.
 func (lg *Laggards) Reported(encoded []byte, by rfs.SessionID) {
 	var reports []lag.Report
-	m, host := lg.State.Map(), hostOf(lg.State.SessionName(by))
+	m, from := lg.State.Map(), host.Of(lg.State.SessionName(by))
 	if json.Unmarshal(encoded, &reports) != nil {
 		return
 	}
@@ -98,11 +99,11 @@ func (lg *Laggards) Reported(encoded []byte, by rfs.SessionID) {
 	defer lg.mu.Unlock()
 	for _, r := range reports {
 		switch t := m.Target(r.Target); {
-		case t == nil || (host == "") == (r.Server == ""):
+		case t == nil || (from == "") == (r.Server == ""):
 		case r.Missed:
 			lg.reach.misses.add(t.Node, by)
 		default:
-			lg.board.Add(cmp.Or(host, r.Server), t.Node, r, time.Now())
+			lg.board.Add(cmp.Or(from, r.Server), t.Node, r, time.Now())
 		}
 	}
 }
@@ -149,7 +150,7 @@ func (lg *Laggards) pass() rest {
 		}
 	}
 	if slices.ContainsFunc(lasting, isCut) {
-		lg.goAroundCuts()
+		lg.goAroundCuts() // with new findings, since judging takes time
 	}
 	lg.reach.misses.expire()
 	m := lg.State.Map()

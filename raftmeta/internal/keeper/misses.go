@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/host"
 	"rfs/internal/observe/lag"
 	"rfs/placement"
 )
@@ -67,21 +68,13 @@ func (r *Reach) missers(m *placement.Map, node rfs.NodeID, ids ...rfs.TargetID) 
 func hostsOf(some []rfs.SessionID, names map[rfs.SessionID]string) (hosts []string, enough bool) {
 	for _, id := range some {
 		if name, ok := names[id]; ok {
-			hosts = append(hosts, hostOf(name))
+			hosts = append(hosts, host.Of(name))
 		}
 	}
 	all := len(hosts) > 0 && len(hosts) == len(names)
 	slices.Sort(hosts)
 	hosts = slices.Compact(hosts)
 	return hosts, all || len(hosts) >= lag.Several
-}
-
-// hostOf returns the host in the name of a session.
-func hostOf(session string) string {
-	if i := strings.LastIndexByte(session, ':'); i > 0 {
-		return session[:i]
-	}
-	return session
 }
 
 // withMissers adds to the reason why a target is down which hosts still miss it.
