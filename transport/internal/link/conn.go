@@ -35,7 +35,6 @@ type Conn struct {
 	noQPair   atomic.Pointer[error] // why the newest link has no queue pair; nil if it has one
 	hungUp    atomic.Uint32         // bit i: the peer hung up during the last MTU probe of stream i
 	onlyRail  atomic.Pointer[int]   // see UseRail
-	toReplica atomic.Bool           // a call has gone to a metadata replica
 
 	rails    atomic.Pointer[[]rail] // by stream; see learnRails
 	railOnce sync.Once              // to log once that a rail did not work
@@ -99,11 +98,13 @@ func (c *Conn) CallInto(ctx context.Context, op wire.Op, hdr []byte, src, dst tr
 	}
 	c.t.stats.calls.Add(1)
 	c.spread.count(cost)
-	if isForReplica(op) && !c.toReplica.Load() {
-		c.toReplica.Store(true)
-	}
 	k := c.callOn(ch)
 	k.begin(ctx, key, op, hdr, from, to, into)
+	if op == wire.OpEvents {
+		if l := c.links[0].Load(); l != nil {
+			defer l.afterPoll(l.rd.reads.Load(), time.Until(k.deadline))
+		}
+	}
 	k.dispatch(tryWrite)
 	r, err := k.wait(ctx)
 	if k.lane != nil {

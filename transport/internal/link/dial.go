@@ -50,9 +50,10 @@ func (c *Conn) maintain(stream int, l *link) {
 	}
 }
 
-// upgrade tries to replace a plain TCP link by one with a queue pair, periodically and whenever Fabric.Added fires. On
-// success it moves the calls over, closes l and returns the new link. It returns nil when l breaks. If l cannot be
-// upgraded, it only waits for that. In the same way it moves a queue pair from the route to the stream's rail.
+// upgrade tries to replace a plain TCP link by one with a queue pair, periodically while it is in use, and whenever
+// Fabric.Added fires. On success it moves the calls over, closes l and returns the new link. It returns nil when l
+// breaks. If l cannot be upgraded, it only waits for that.
+// In the same way it moves a queue pair from the route to the stream's rail.
 func (c *Conn) upgrade(l *link) *link {
 	if l.qp != nil && l.rail == c.railOf(l.stream) || l.unix || c.t.qpMode(c.addr.Network) == qpNever {
 		<-l.gone
@@ -66,6 +67,9 @@ func (c *Conn) upgrade(l *link) *link {
 		case <-added:
 			wait = c.t.cfg.BackoffMax / 2
 		case <-time.After(wait):
+			if !l.awaitUse() {
+				return nil
+			}
 		}
 		added = c.t.cfg.Fabric.Added()
 		better, err := c.dial(c.ctx, c.addr.Network, c.addr.Address, l.stream, qpRail)

@@ -104,12 +104,12 @@ var (
 	errDead     = errors.New("peer is silent")
 	errQueue    = errors.New("peer does not read what it asked for")
 	errHangup   = errors.New("this end hung up")
-	errOutdated = errors.New("the cluster key of the link was removed, or TLS is required now")
+	errOutdated = errors.New("the key of the link was removed or revoked, or has expired, or TLS is required now")
 )
 
 func (t *Transport) newLink(nc net.Conn, qp QPair, ep endpoint) *link {
 	l := &link{t: t, nc: nc, qp: qp, ep: ep, unix: isUnix(nc), gone: make(chan struct{}), wakeWriter: make(chan struct{}, 1)}
-	l.idle.L = &l.mu
+	l.idle.L, l.rest.ended = &l.mu, make(chan struct{}, 1)
 	if sc, ok := nc.(syscall.Conn); ok {
 		l.raw, _ = sc.SyscallConn()
 	}

@@ -5,7 +5,9 @@ import (
 	"net"
 	"slices"
 	"sync/atomic"
+	"time"
 
+	"rfs/internal/base/pause"
 	"rfs/transport/wire"
 )
 
@@ -30,8 +32,9 @@ const (
 
 // rest is a link's state in that exchange.
 type rest struct {
-	unused atomic.Int64 // the client's ticks since the last call, or resting
-	agreed atomic.Bool  // the peer has sent flagRest
+	unused atomic.Int64  // the client's ticks since the last call, or resting
+	agreed atomic.Bool   // the peer has sent flagRest
+	ended  chan struct{} // signalled at the end of each rest
 }
 
 // mayRest counts a tick of l. It returns the ticks since its last call, and whether l may rest.
@@ -40,7 +43,6 @@ func (c *Conn) mayRest(l *link) (unused int64, ok bool) {
 	first := c.links[0].Load()
 	switch {
 	case unused < restTicks || first == nil:
-	case l == first && c.toReplica.Load(): // the search for a leader passes over replicas that are known to hang
 	case l != first && first.qp != nil: // retire needs the ticks
 	default:
 		ok = !slices.ContainsFunc(c.allCalls(), l.hasCall) && l.watchByKernel()
@@ -103,6 +105,19 @@ func (l *link) use() {
 	}
 }
 
+// afterPoll puts the next tick off if the peer has spoken during a poll, before which l had that many reads. A link
+// cannot rest between polls. So its timer moves to the timeout of the next one, for which the runtime wakes anyway.
+func (l *link) afterPoll(reads uint64, timeout time.Duration) {
+	if l.rd.reads.Load() == reads || timeout < l.t.cfg.Keepalive || timeout > l.t.cfg.Keepalive*3/2 {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.timer.Stop() {
+		l.timer.Reset(timeout)
+	}
+}
+
 // wakeLinks has the resting links check the peer, because another link is in trouble.
 func (c *Conn) wakeLinks() {
 	for i := range c.links {
@@ -117,4 +132,17 @@ func (l *link) wake(silentTicks int) {
 	l.lastReads, l.silentTicks, l.woken = l.rd.reads.Load(), silentTicks, true
 	l.sendControl(wire.TypePing, 0, queueOnly)
 	l.tickLater()
+	pause.Signal(l.rest.ended)
+}
+
+// awaitUse waits while l rests. It reports false if l ends.
+func (l *link) awaitUse() bool {
+	for l.rest.unused.Load() == resting {
+		select {
+		case <-l.gone:
+			return false
+		case <-l.rest.ended:
+		}
+	}
+	return true
 }

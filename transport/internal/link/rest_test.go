@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -31,14 +32,14 @@ func (n watchedNet) dial(ctx context.Context, network, address string) (net.Conn
 
 // afterIdling runs f with four links that were idle for a minute. The server holds each OpTest. Unless it agrees, it
 // answers pings as earlier releases do.
-func afterIdling(t *testing.T, agrees bool, f func(t *testing.T, n *memNet, c *Conn, srv *Transport)) {
+func afterIdling(t *testing.T, agrees bool, f func(t *testing.T, n *memNet, c *Conn, srv *Transport), more ...func(*Config)) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newMemNet()
 		var ln net.Listener = n
 		if agrees {
 			ln = watchedNet{n}
 		}
-		tr, srv := newTransport(t, func(c *Config) { c.Dial, c.Streams = watchedNet{n}.dial, 4 }), newTransport(t)
+		tr, srv := newTransport(t, append(more, func(c *Config) { c.Dial, c.Streams = watchedNet{n}.dial, 4 })...), newTransport(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
 		defer wg.Wait()
@@ -51,7 +52,7 @@ func afterIdling(t *testing.T, agrees bool, f func(t *testing.T, n *memNet, c *C
 				answer(call, r)
 			}))
 		})
-		c, err := tr.Dial(ctx, transport.Addr{Network: "unix", Address: "memory"})
+		c, err := tr.Dial(ctx, transport.Addr{Network: "tcp", Address: "memory"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -79,6 +80,58 @@ func TestIdleLinksRest(t *testing.T) {
 	}
 }
 
+// Polls put the ticks off only while they are answered.
+func TestPollsHideNoSilentServer(t *testing.T) {
+	afterIdling(t, true, func(t *testing.T, n *memNet, c *Conn, _ *Transport) {
+		poll := func() {
+			ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
+			defer cancel()
+			_, _ = c.Call(ctx, wire.OpEvents, nil, nil, nil)
+		}
+		for range 10 {
+			poll()
+			if time.Sleep(2 * time.Second); c.links[0].Load().rest.unused.Load() != 0 {
+				t.Fatal("the link has ticked")
+			}
+		}
+		poll()
+		n.setDown(true)
+		n.cut(true)
+		for range 4 {
+			go poll()
+			time.Sleep(4 * time.Second)
+		}
+		if synctest.Wait(); c.Carrier() != "" {
+			t.Error("a link is up")
+		}
+	})
+}
+
+// A noFabric has no device, and counts the tries.
+type noFabric struct {
+	idleFabric
+	tries atomic.Int32
+}
+
+func (f *noFabric) Open(_, _ net.Addr, _ int, _ bool) (QPair, error) {
+	f.tries.Add(1)
+	return nil, errNoQPair
+}
+
+func TestOnlyLinksInUseTryRDMAAgain(t *testing.T) {
+	f := new(noFabric)
+	afterIdling(t, true, func(t *testing.T, _ *memNet, c *Conn, _ *Transport) {
+		before := f.tries.Load()
+		if time.Sleep(10 * time.Minute); f.tries.Load() != before {
+			t.Errorf("%d tries at rest", f.tries.Load()-before)
+		}
+		_, err := c.Call(t.Context(), wire.OpRead, nil, nil, nil)
+		if synctest.Wait(); err != nil || f.tries.Load() == before {
+			t.Errorf("no try after a call: %v", err)
+		}
+	}, func(c *Config) { c.Fabric = f })
+}
+
 // All links to a peer that hangs end, also those that rest.
 func TestRestHidesNoSilentServer(t *testing.T) {
 	for _, x := range []struct {
@@ -88,7 +141,6 @@ func TestRestHidesNoSilentServer(t *testing.T) {
 	}{
 		{"first call", wire.OpTest, 0, 9 * time.Second},
 		{"long call", wire.OpTest, time.Minute, 15 * time.Second},
-		{"idle replica", wire.OpMeta, time.Minute, 15 * time.Second},
 	} {
 		afterIdling(t, true, func(t *testing.T, n *memNet, c *Conn, _ *Transport) {
 			n.setDown(true)
