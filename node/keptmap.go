@@ -45,6 +45,13 @@ func (c checkedMeta) failed(ctx context.Context, err error) error {
 	if outdated || errors.Is(err, rfs.ErrNotFound) {
 		err = errors.Join(err, c.RegisterNode(ctx, c.bay.d.node))
 	}
+	if outdated { // the replicas serve until the next recovery
+		m, failed := c.RefreshMap(ctx)
+		if failed == nil {
+			_, failed = c.bay.d.revokeAgain(ctx, m)
+		}
+		err = errors.Join(err, failed)
+	}
 	if x := c.bay.current.Load(); outdated && x != nil {
 		x.server.Fail(err)
 	}

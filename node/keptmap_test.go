@@ -86,6 +86,17 @@ func TestRestoreAfterMoves(t *testing.T) {
 			b.check()
 		})
 	}
+	simnet.Run(t, "a revoked key", func(t *testing.T) {
+		b := newBuild(t, 1, 1)
+		backup := backUp(t, b.DevCluster, time.Hour)
+		b.move()
+		metatest.OK(t, b.admin.Meta.RevokeKeys(t.Context(), "bad"))
+		time.Sleep(b.opts.TargetLease)
+		b.recoverUnheard(backup)
+		if !metatest.Must[*placement.Map](t)(b.admin.Meta.RefreshMap(t.Context())).Revokes("bad") {
+			t.Error("the key works while the targets wait for the next recovery")
+		}
+	})
 	simnet.Run(t, "a lagging survivor", func(t *testing.T) {
 		b := newBuild(t, 3, 1)
 		b.check()

@@ -59,6 +59,7 @@ func (s *story) nodeKeys() {
 		s.t.Errorf("the key is %+v, %v", id, err)
 	}
 	s.fails(cli.ExitCode(rfs.ErrExist), "another --dir", "client", "key", "--dir", dir, "n2")
+	s.fails(2, "rfs client revoke", "client", "key", "--dir", dir, "revoke", "n3")
 	s.must("client", "revoke", "n1")
 	if out := s.must("client", "revoked"); out != "n1\n" {
 		s.t.Errorf("revoked printed %q", out)

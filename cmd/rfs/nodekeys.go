@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -30,6 +31,9 @@ retired. To renew a key, make it again under the same name: running mounts go on
 		RunE: o.withCluster(func(ctx context.Context, c *cobra.Command, cl *node.Cluster, names []string) error {
 			if c.Flags().Changed("ttl") && ttl <= 0 {
 				return cli.Usage("--ttl must be more than 0: leave it out for keys that never expire")
+			}
+			if slices.Contains([]string{"add", "export", "list", "ls", "retire", "revoke", "revoked", "rm"}, names[0]) {
+				return cli.Usage("%q would be the name of a new key: did you mean `rfs client revoke`, `rfs client revoked` or `rfsd cluster key`?", names[0])
 			}
 			keys, err := admin.MakeKeys(ctx, cl, names, dir, ttl)
 			return answer(o, c, keys, err, admin.ShowKeys)
