@@ -56,6 +56,15 @@ func (fs *FS) Stored(id rfs.InodeID) (end int64, stored bool) {
 	return ino.size.UnreportedEnd(), ino.buffers.Clean() && ino.buffers.Lost.Unsynced == nil && !ino.stripes().Owed.Load()
 }
 
+// SyncOwn makes the writes of this client durable. Unlike Sync, it leaves each loss for the file's handles to report. It
+// is meant for rfs's own mount.
+func (f *File) SyncOwn(ctx context.Context) error {
+	if err := f.usable(0); err != nil {
+		return err
+	}
+	return f.ino.syncer.sync(ctx, false)
+}
+
 // NeedsSync reports whether a Sync would make writes of this client durable, or might report a loss. It is meant for rfs's
 // own mount.
 func (f *File) NeedsSync() bool {

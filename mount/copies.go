@@ -53,9 +53,6 @@ const recallLull, forgetLull = 50 * time.Millisecond, 500 * time.Millisecond
 // settleRounds bounds the wait for a program that keeps writing. A copy waits for at most three other WRITEs in a row.
 const settleRounds = 4
 
-// The opcodes are those of linux/fuse.h.
-const opRead, opWrite = 15, 16
-
 // asIO copies the start of a request into a ReadIn. The fields after the header are meaningful only for a READ, and
 // for a WRITE, which has the same layout.
 func asIO(request []byte) (in fuse.ReadIn) {

@@ -13,6 +13,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
+	"rfs/internal/base/parallel"
 	"rfs/internal/base/pause"
 	"rfs/internal/diskcache"
 	"rfs/internal/observe/trace"
@@ -124,12 +125,14 @@ func (fs *fileSystem) close() {
 	}
 	ctx, done := context.WithTimeout(context.Background(), closeTime)
 	defer done()
-	for _, f := range fs.files.removeAll() {
+	const atOnce = 128 // programs wait for this if a successor has the mount
+	_ = parallel.Each(fs.files.removeAll(), atOnce, func(f *file) error {
 		if err := f.Close(ctx); err != nil {
 			fs.log.Warn("a file that was open when the mount ended could not be closed; what was not synced may be lost",
 				"inode", f.Inode().String(), "err", err)
 		}
-	}
+		return nil
+	})
 	fs.c.Stop()
 	if fs.disk != nil {
 		fs.disk.Close()

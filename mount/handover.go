@@ -22,7 +22,7 @@ import (
 // that was written, and the kernel has only clean pages of files that nobody writes. What is left fits into tables
 // (tables.go). These steps lead there:
 //
-//  1. The kernel may cache no more names, and forgets those that it has. It writes most dirty pages. Programs go on.
+//  1. The kernel may cache no more names, and forgets those that it has. Most dirty bytes are synced. Programs go on.
 //  2. The rings and new calls are held (hold.go), and those under way end. Waits for locks and events are held, too.
 //  3. The same follows for the requests that lock pages.
 //  4. The kernel writes and drops the pages of files that somebody writes.
@@ -46,15 +46,17 @@ const (
 
 var errBusy = errors.New("calls under way or the sync take too long: see `rfs status` and `rfs trace`, and try again")
 
-// HandOver passes the mount to the process at the other end of conn, which calls TakeOver. Programs have waited for as
-// long as the result lies back. The caller then closes Config.FS, and sends an Answer, upon which the successor serves.
+// HandOver passes the mount to the process at the other end of conn, which calls TakeOver in the given session. Programs
+// have waited for as long as the result lies back. The caller then closes Config.FS, and sends an Answer, upon which the
+// successor serves.
 //
 // If it fails, it calls dismiss to end that process and its session, and goes on serving. It is meant for rfs's own
 // command, and only one call may be under way.
-func (s *Server) HandOver(ctx context.Context, conn *net.UnixConn, dismiss func()) (paused time.Time, err error) {
+func (s *Server) HandOver(ctx context.Context, conn *net.UnixConn, to rfs.SessionID, nonce uint64, dismiss func()) (paused time.Time, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(s.fs.calls.Any(), func() { cancel(errors.New("the mount has ended")) })()
+	defer s.fs.records.shareWith(to, nonce)()
 	s.fs.hold.near.Store(true)
 	defer s.fs.hold.near.Store(false)
 	st := &standstill{Server: s, undoVoid: func() {}}
@@ -84,11 +86,11 @@ type standstill struct {
 // reach makes attempts until the mount stands still.
 func (st *standstill) reach(ctx context.Context) error {
 	forgotten := time.Now().Add(namesTime)
-	_ = withPatience(ctx, time.Minute, func(ctx context.Context) error { // an attempt fails for the same reason
-		return st.fs.dropPages(ctx, st.fs.openFiles(func(f *file) bool { return f.kept.mayBeDirty() }))
-	})
-	pause.For(ctx, time.Until(forgotten))
 	for i, waited := 0, time.Duration(0); ; i++ {
+		if err := withPatience(ctx, time.Minute, st.syncAhead); err != nil {
+			return err
+		}
+		pause.For(ctx, time.Until(forgotten))
 		st.since = time.Now().Add(-waited)
 		patience := firstPatience << (i / 2)
 		err := st.attempt(ctx, patience)
@@ -97,9 +99,18 @@ func (st *standstill) reach(ctx context.Context) error {
 		}
 		st.cfg.Log.Info("the handover lets programs go on, and tries again", "err", err)
 		st.end()
-		waited = time.Since(st.since)
-		pause.For(ctx, pause.Jitter(patience))
+		held := time.Since(st.since) - waited
+		waited += held
+		pause.For(ctx, pause.Jitter(held))
 	}
+}
+
+// syncAhead shortens the standstill. Above all, a file whose targets are away stops no other program here.
+func (st *standstill) syncAhead(ctx context.Context) error {
+	if err := st.fs.dropPages(ctx, st.fs.openFiles(func(f *file) bool { return f.kept.mayBeDirty() })); err != nil {
+		return err
+	}
+	return st.fs.c.SyncAhead(ctx)
 }
 
 func (st *standstill) attempt(ctx context.Context, patience time.Duration) error {

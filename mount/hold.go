@@ -38,9 +38,6 @@ const (
 	ranks
 )
 
-// The opcodes are those of linux/fuse.h.
-const opForget, opSetattr, opOpen, opRelease, opFlush, opBatchForget = 2, 4, 14, 18, 25, 42
-
 func rankOf(request []byte) int32 {
 	switch op := header(request).Opcode; {
 	case op == opRead || op == opWrite:

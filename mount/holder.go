@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -31,7 +34,7 @@ const (
 )
 
 // holderScript has the command in its environment, so that a search for the mount's process does not find the holder.
-const holderScript = `died() { trap '' %d; [ "$RFS_ARG0" -ef /proc/self/fd/%d ] || RFS_ARG0=/proc/self/fd/%[2]d; exec%s; }; `
+const holderScript = `died() { trap '' %d; unset PWD OLDPWD; [ "$RFS_ARG0" -ef /proc/self/fd/%d ] || RFS_ARG0=/proc/self/fd/%[2]d; exec%s; }; `
 
 // A description is what journal.Head says of the mount.
 type description struct {
@@ -61,7 +64,7 @@ func runHolder(successor *exec.Cmd, point string, ended chan struct{}, fds ...in
 	}
 	defer program.Close()
 	var words string
-	env := successor.Environ()
+	env := offMount(successor.Environ(), point)
 	for i, arg := range append(successor.Args, point) {
 		words, env = words+fmt.Sprintf(` "$RFS_ARG%d"`, i), append(env, fmt.Sprintf("RFS_ARG%d=%s", i, arg))
 	}
@@ -78,6 +81,19 @@ func runHolder(successor *exec.Cmd, point string, ended chan struct{}, fds ...in
 		_ = f.Close() // it may be nil
 	}
 	return stop, err
+}
+
+// offMount returns an environment without paths into the mount. A shell or the dynamic loader would wait for them, while
+// the mount waits for that process. Shells also visit PWD and OLDPWD, which may lead there by a link.
+func offMount(env []string, point string) (kept []string) {
+	isInside := func(path string) bool { return strings.HasPrefix(filepath.Clean(path)+"/", point+"/") }
+	for _, v := range env {
+		name, value, _ := strings.Cut(v, "=")
+		if paths := slices.DeleteFunc(strings.Split(value, ":"), isInside); len(paths) > 0 && name != "PWD" && name != "OLDPWD" {
+			kept = append(kept, name+"="+strings.Join(paths, ":"))
+		}
+	}
+	return kept
 }
 
 func duplicate(fd int) (*os.File, error) {

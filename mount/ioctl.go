@@ -26,7 +26,7 @@ func (fs *fileSystem) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, request []
 				fs.hold.beginWait(c)
 			}
 		})
-		if c.idle && fs.hold.endWait(c) {
+		if c.idle && fs.hold.endWait(c) && err != nil {
 			return postponed
 		}
 	} else {

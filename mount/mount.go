@@ -173,7 +173,9 @@ func (s *Server) start() {
 		s.tune()
 	}
 	s.fs.limited.open(s.conn, s.cfg.Options.MaxBackground)
-	s.guards = s.guard()
+	if s.guards == nil {
+		s.guards = s.guard()
+	}
 	watchdog <- s.guards.stop
 }
 
@@ -243,6 +245,10 @@ func (s *Server) Point() string { return s.point }
 
 // Done is closed when the mount has ended, by Unmount or by umount(8).
 func (s *Server) Done() <-chan struct{} { return s.ended }
+
+// HadUnstored reports whether the servers lacked changes when the mount ended. Only a mount with a Successor can tell. It
+// is meant for rfs's own command.
+func (s *Server) HadUnstored() bool { return s.fs.records != nil && s.fs.records.Changes.Count() > 0 }
 
 // Wait waits until the mount has ended and all its requests are answered.
 func (s *Server) Wait() { <-s.ended }

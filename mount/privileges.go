@@ -21,7 +21,11 @@ const (
 // beforeWrite calls dropPrivileges, unless the handle already knows that the file has none. ids is false for writes by
 // root, which keep the set-ID bits.
 func (fs *fileSystem) beforeWrite(c *call, f *file, ids bool) error {
-	return fs.ensureUnprivileged(f, ids, func() error { return fs.dropPrivileges(c, ids) })
+	err := fs.ensureUnprivileged(f, ids, func() error { return fs.dropPrivileges(c, ids) })
+	if _, failed := f.Describe(); failed && isGone(err) { // the write reports the loss
+		return nil
+	}
+	return err
 }
 
 // killsIDs reports whether a write or a truncation takes the set-ID bits away. From Linux 5.11 on a flag of the request

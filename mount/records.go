@@ -7,6 +7,7 @@ import (
 	"unsafe"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 
 	"rfs"
 	"rfs/internal/base/fair"
@@ -59,8 +60,15 @@ func (r *records) void() (undo func()) {
 	return r.Void()
 }
 
-// The opcodes are those of linux/fuse.h.
-const opLookup, opFsync, opOpendir, opFsyncdir, opSetlkw, opIoctl, opCopyFileRange = 1, 20, 27, 30, 33, 39, 47
+// shareWith notes the other session of an upgrade, which has the same locks. If this process dies, its successor takes
+// them from both.
+func (r *records) shareWith(id rfs.SessionID, nonce uint64) (end func()) {
+	if r == nil {
+		return func() {}
+	}
+	other := r.Sessions.Add(journal.Session{ID: id, Nonce: nonce})
+	return func() { r.Sessions.Remove(other) }
+}
 
 // changing has a bit for each opcode that changes the inode of its header, or names in it: SETATTR, SYMLINK, MKNOD to
 // LINK, WRITE, SETXATTR, REMOVEXATTR, CREATE, FALLOCATE, RENAME2 and TMPFILE.
@@ -75,6 +83,12 @@ func changedBy(request []byte) rfs.InodeID {
 		return node((*fuse.CopyFileRangeIn)(unsafe.Pointer(h)).NodeIdOut)
 	}
 	return 0
+}
+
+// changesBytes reports whether a request that changes an inode may change its contents.
+func changesBytes(request []byte) bool {
+	op := header(request).Opcode
+	return op == opWrite || op == opFallocate || op == opCopyFileRange || truncates(request)
 }
 
 // begin is called before a request is carried out, and end afterwards. It returns false if the request has to fail, so
@@ -96,7 +110,7 @@ func (r *records) begin(request []byte) (_ *journal.Mark, ok bool) {
 	} else if ino == 0 {
 		return nil, true
 	}
-	return r.Changes.Begin(journal.Change{Inode: ino, By: by, Thread: h.Pid}), true
+	return r.Changes.Begin(journal.Change{Inode: ino, By: by, Thread: h.Pid, Bytes: changesBytes(request)}), true
 }
 
 // tell reports whether a look, a sync or a change has to fail for a loss.
@@ -124,12 +138,16 @@ func isLook(h *fuse.InHeader) bool {
 
 func isSync(h *fuse.InHeader) bool { return h.Opcode == opFsync || h.Opcode == opFsyncdir }
 
+func isSyncWrite(request []byte) bool {
+	return header(request).Opcode == opWrite && asIO(request).Flags&unix.O_DSYNC != 0
+}
+
 func (r *records) beginWriteBack(ino rfs.InodeID, handle uint64) (_ *journal.Mark, ok bool) {
 	f, ok := r.fs.files.get(handle)
 	if _, old := r.oldPages.Load(ino); old || !ok {
 		return nil, false
 	}
-	return r.Changes.Begin(journal.Change{Inode: ino, By: r.keyOf(f.opener, ino)}), true
+	return r.Changes.Begin(journal.Change{Inode: ino, By: r.keyOf(f.opener, ino), Bytes: true}), true
 }
 
 // beginRingWrite is begin for a write through a ring.
@@ -137,7 +155,7 @@ func (r *records) beginRingWrite(c *call) *journal.Mark {
 	if r == nil {
 		return nil
 	}
-	return r.Changes.Begin(journal.Change{Inode: node(c.node), By: c.FairKey(), Thread: c.pid})
+	return r.Changes.Begin(journal.Change{Inode: node(c.node), By: c.FairKey(), Thread: c.pid, Bytes: true})
 }
 
 func (r *records) keyOf(uid uint32, ino rfs.InodeID) fair.Key {
@@ -145,7 +163,7 @@ func (r *records) keyOf(uid uint32, ino rfs.InodeID) fair.Key {
 }
 
 func (r *records) end(request []byte, m *journal.Mark) {
-	if m.End(); r != nil && isSync(header(request)) {
+	if m.End(); r != nil && (isSync(header(request)) || isSyncWrite(request)) {
 		ino := node(header(request).NodeId)
 		r.Changes.Synced(ino)
 		r.isStored(ino) // its end is reported now

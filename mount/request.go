@@ -193,6 +193,8 @@ func (c *call) watchCaller() {
 	var since time.Time
 	if c.isFlush {
 		since = c.fs.callers.closingSince(c.pid)
+	} else if c.op == "ioctl" && fateOf(c.pid) == lives { // its one interrupt may have gone to a predecessor
+		since = time.Now()
 	} else {
 		select {
 		case <-c.Done():

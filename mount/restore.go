@@ -22,7 +22,9 @@ func (r *records) restore(pending []journal.Pending) *handover.Client {
 	r.restoreHandles(pending)
 	r.Changes.Lose(func(c journal.Change) {
 		fs.log.Error("the last changes may be lost, so the user's next one fails", "inode", c.Inode.String())
-		r.Failed(c.Inode)
+		if c.Bytes {
+			r.Failed(c.Inode)
+		}
 		r.Losses.Owe(c.Inode, c.By, cmp.Or(threadIDs(c.Thread, "Tgid")...))
 	})
 	x := &handover.Client{Locks: r.restoreLocks()}

@@ -38,9 +38,6 @@ type retriever struct {
 	pipe   pinned.Pipe
 }
 
-// opNotifyReply is the opcode of the kernel's answer in linux/fuse.h.
-const opNotifyReply = 41
-
 // ownRetrievals tells this process's retrievals from the last one of a dead predecessor. It is far above the kernel's
 // numbers of requests.
 var ownRetrievals = rand.Uint64() | 1<<63

@@ -248,6 +248,7 @@ func (s *Server) repeat(pending []journal.Pending, suspects map[uint64]bool) {
 		kept.SetDeaths(unique, 1)
 	}
 	s.dev.replay(slices.DeleteFunc(s.fs.hold.lift(), func(r []byte) bool { return suspects[header(r).Unique] }))
+	s.fs.hold.active[rankCall].Add(1) // an upgrade must not leave the suspects behind
 	go func() {
 		for _, p := range pending {
 			if unique := header(p.Bytes).Unique; suspects[unique] {
@@ -256,6 +257,7 @@ func (s *Server) repeat(pending []journal.Pending, suspects map[uint64]bool) {
 				_ = until(s.fs.base, suspectTime, func() bool { return !kept.SetDeaths(unique, alone) }) // it may wait for a lock
 			}
 		}
+		s.fs.hold.end(rankCall)
 		pause.For(s.fs.base, suspectTime)
 		for _, p := range pending {
 			if h := header(p.Bytes); h.Opcode == opSetlkw {

@@ -17,8 +17,6 @@ import (
 
 // enterRoot changes a request for inode 1 into one for the mount's root.
 func enterRoot(in []byte, root uint64) {
-	// The opcodes are those of linux/fuse.h; go-fuse does not export them.
-	const opRename, opRename2 = 12, 45
 	const body = int(unsafe.Sizeof(fuse.InHeader{}))
 	h := (*fuse.InHeader)(unsafe.Pointer(unsafe.SliceData(in)))
 	if h.NodeId == fuse.FUSE_ROOT_ID {

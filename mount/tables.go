@@ -15,8 +15,10 @@ import (
 
 	"rfs"
 	"rfs/client/resume"
+	"rfs/internal/base/fair"
 	"rfs/internal/handover"
 	"rfs/mount/internal/hub"
+	"rfs/mount/internal/journal"
 	"rfs/mount/internal/pinned"
 )
 
@@ -39,8 +41,8 @@ func (st *standstill) export(ctx context.Context, dropped []rfs.InodeID) (err er
 		}
 	}
 	x.Moves, x.Wishes, x.Rings = fs.moves.Export(), fs.control.Export(), fs.rings.hub.Export(&st.fds, numbers)
-	x.Losses = fs.records.exportLosses()
 	x.Client, err = fs.c.Export(ctx, opens)
+	fs.records.exportLosses(x)
 	return err
 }
 
@@ -49,7 +51,7 @@ func (fs *fileSystem) importTables(ctx context.Context, x *handover.State, fds h
 	fs.importDirs(x)
 	fs.sizes.restore(x)
 	fs.spaces.restore(x, fs.nodes.of)
-	if err := cmp.Or(fs.records.importLosses(x.Losses), fs.importFiles(ctx, x)); err != nil {
+	if err := cmp.Or(fs.importFiles(ctx, x), fs.records.importLosses(x)); err != nil {
 		return err
 	}
 	for _, hash := range x.Writers {
@@ -279,18 +281,28 @@ func (ss *spaces) restore(x *handover.State, dirs map[rfs.InodeID]*knownDir) {
 	}
 }
 
-func (r *records) exportLosses() []handover.Loss {
+func (r *records) exportLosses(x *handover.State) {
 	if r == nil {
-		return nil
+		return
 	}
-	return r.Losses.All()
+	x.Losses = r.Losses.All()
+	for _, c := range r.Changes.Unstored() {
+		if slices.Contains(x.Client.Unreported, c.Inode) {
+			x.Unstored = append(x.Unstored, handover.Loss{Inode: c.Inode, User: c.By.User, Job: c.By.Job, PID: c.Thread})
+		}
+	}
 }
 
-func (r *records) importLosses(all []handover.Loss) error {
-	if r != nil {
-		r.Losses.Add(all...)
-	} else if len(all) > 0 {
+// importLosses follows importFiles, from which the client knows that these changes are not stored.
+func (r *records) importLosses(x *handover.State) error {
+	if r == nil && len(x.Losses) > 0 {
 		return errors.New("a job has yet to hear of lost changes, and the new process has no journal: see its log")
+	} else if r == nil {
+		return nil
+	}
+	r.Losses.Add(x.Losses...)
+	for _, c := range x.Unstored {
+		r.Changes.Begin(journal.Change{Inode: c.Inode, By: fair.Key{User: c.User, Job: c.Job}, Thread: c.PID}).End()
 	}
 	return nil
 }

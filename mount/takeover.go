@@ -49,20 +49,23 @@ func TakeOver(ctx context.Context, cfg Config, conn *net.UnixConn) (*Server, err
 		s.fs.close()
 		return nil, err
 	}
+	for _, r := range requests {
+		s.dev.requests.Keep(r)
+	}
+	unshare := s.fs.records.shareWith(state.Client.Session, state.Client.Nonce)
+	s.guards = s.guard()              // the predecessor's have ended
 	_ = conn.SetDeadline(time.Time{}) // nothing but the predecessor ends this wait
 	var left handover.Answer
 	if _, err := handover.Receive(context.WithoutCancel(ctx), conn, &left); err != nil || left.Error != "" {
 		s.cfg.Log.Warn("the old process has left its session to this one", "err", s.fs.c.EndExporter(ctx, &state.Client))
 	}
+	unshare()
 	close(in.serves)
 	s.fs.importRetries(&state)
 	s.fs.pins.Resume()
 	// The predecessor has not yet dropped these pages if another client has just begun to write.
 	for _, ino := range s.fs.openFiles(func(f *file) bool { return f.Shared() && !in.dropped[f.Inode()] }) {
 		s.fs.pages.startDrop(ino)
-	}
-	for _, r := range requests {
-		s.dev.requests.Keep(r)
 	}
 	s.dev.replay(requests)
 	s.start()

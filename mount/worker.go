@@ -297,8 +297,6 @@ func (d *device) checkAnswer(err error) {
 
 // maxReplyPayload returns the largest payload that the kernel accepts in the reply to a request.
 func maxReplyPayload(in []byte) uint32 {
-	// The opcodes are those of linux/fuse.h; go-fuse does not export them.
-	const opGetxattr, opListxattr, opReaddir, opReaddirplus = 22, 23, 28, 44
 	p := unsafe.Pointer(unsafe.SliceData(in))
 	switch header(in).Opcode {
 	case opRead, opReaddir, opReaddirplus:

@@ -45,6 +45,34 @@ func (fs *FS) pass(ctx context.Context, step func(context.Context, *client.FS, p
 	})
 }
 
+// SyncAhead does most of the work of Export while other calls go on. It fails only if the cluster does not answer.
+func (fs *FS) SyncAhead(ctx context.Context) error {
+	return fs.pass(ctx, func(ctx context.Context, _ *client.FS, _ passing) error {
+		var files []*File
+		fs.mu.Lock()
+		for _, of := range fs.files {
+			files = append(files, of.handles...)
+		}
+		fs.mu.Unlock()
+		return parallel.Each(files, passedAtOnce, func(f *File) error { return f.syncAhead(ctx) })
+	})
+}
+
+func (f *File) needsSync() bool {
+	h := f.handle.Load()
+	return f.failed.Load() == nil && h != nil && h.IsWriter() && h.NeedsSync()
+}
+
+func (f *File) syncAhead(ctx context.Context) error {
+	if !f.needsSync() {
+		return nil
+	}
+	if err := f.handle.Load().SyncOwn(ctx); cutShort(ctx, err) || errors.Is(err, rfs.ErrUnavailable) {
+		return err
+	}
+	return nil
+}
+
 // Export writes all that only this client knows, syncs the given files, and describes them for Import. No other call
 // may be under way. The client stays usable.
 func (fs *FS) Export(ctx context.Context, files []*File) (x handover.Client, err error) {
@@ -67,10 +95,13 @@ func (fs *FS) Export(ctx context.Context, files []*File) (x handover.Client, err
 // syncToPass syncs a writer's file, since a successor could neither send its writes again nor tell that they are lost.
 // A sync reports a loss only once, so the handle keeps that for its program.
 func (f *File) syncToPass(ctx context.Context) error {
-	h := f.handle.Load()
-	if f.failed.Load() != nil || !h.IsWriter() || !h.NeedsSync() {
+	if !f.needsSync() {
 		return nil
 	}
+	if err := f.syncAhead(ctx); err != nil { // the timeout of a soft mount is no loss
+		return err
+	}
+	h := f.handle.Load()
 	err := h.Sync(ctx)
 	if err == nil || errors.Is(err, context.Canceled) || errors.Is(err, rfs.ErrSessionLost) {
 		return err

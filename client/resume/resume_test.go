@@ -84,6 +84,7 @@ type scene struct {
 	ctx          context.Context
 	dev          *node.DevCluster
 	expiries     expiries
+	timeout      time.Duration // makes later clients soft
 	cable        *cable
 	first        *client.FS
 	here, others *resume.FS
@@ -108,7 +109,7 @@ func (s *scene) client() (*cable, *client.FS, *resume.FS) {
 	s.ok(err)
 	line := &cable{Transport: conn.Transport}
 	meta := s.meta(conn, line)
-	c, err := client.New(s.ctx, client.Config{Meta: meta, Transport: line, Arena: conn.Arena, Memory: 16 << 20, WriteBehind: time.Hour, SlowRead: time.Hour, CallTimeout: time.Hour})
+	c, err := client.New(s.ctx, client.Config{Meta: meta, Transport: line, Arena: conn.Arena, Memory: 16 << 20, WriteBehind: time.Hour, SlowRead: time.Hour, CallTimeout: time.Hour, Soft: s.timeout})
 	s.ok(err)
 	fs := resume.New(c, true, func(rfs.InodeID) {}, slog.New(slog.DiscardHandler))
 	s.Cleanup(func() {

@@ -162,7 +162,7 @@ func (m *mounting) run(o *options, c *cobra.Command, dir string) error {
 
 // upgradeMounts carries out `rfs mount --upgrade`.
 func upgradeMounts(o *options, c *cobra.Command, args []string) error {
-	for _, flag := range []string{"options", "background", "job", "as-of"} {
+	for _, flag := range []string{"options", "background", "job", "as-of", "config", "key-file", "meta"} {
 		if c.Flags().Changed(flag) {
 			return cli.Usage("mount --upgrade keeps the mount as it was made: leave --%s out", flag)
 		}
@@ -199,6 +199,7 @@ func (o *options) mountConfig(mo *mount.Options) (config.Client, error) {
 	flags := *o
 	flags.config = cmp.Or(mo.Config, flags.config)
 	flags.keyFile = cmp.Or(mo.KeyFile, flags.keyFile)
+	mo.Config = flags.configPath()
 	cfg, err := flags.client()
 	if err != nil {
 		return cfg, err
@@ -227,8 +228,8 @@ func newUmount(o *options) *cobra.Command {
 		Use:     "umount DIR",
 		Aliases: []string{"unmount"},
 		Short:   "Unmount the file system and write unwritten data",
-		Long: `Unmount the file system, and wait until its unwritten data is written and its session has ended. With --lazy the
-command does not wait.
+		Long: `Unmount the file system, and wait until its unwritten data is written and its session has ended. The command fails
+if a mount in the background could not write it all. With --lazy it does not wait.
 
 A mount namespace that was made meanwhile, such as that of a container, may have a copy of the mount. The mount ends only with
 that copy, unless --rmdir takes it away.`,

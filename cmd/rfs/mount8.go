@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -64,6 +65,7 @@ func reload(c *cobra.Command, dir, opts string, sloppy bool) error {
 	}
 	done, err := mountd.Upgrade(c.Context(), dir, handover.Upgrade{Program: program, IfOther: true}, c.ErrOrStderr())
 	if mountd.ShowUpgraded(c.OutOrStdout(), done); errors.Is(err, mountd.ErrNoUpgrade) {
+		fmt.Fprintf(c.ErrOrStderr(), "rfs: %s is remounted, but keeps its program: %v\n", dir, mountd.ErrNoUpgrade)
 		return nil
 	}
 	return err

@@ -24,7 +24,7 @@ func newClientKey(o *options) *cobra.Command {
 		Long: `Write the file NAME.key for each name. Copy it to /etc/rfs/cluster.key on its node. The key has the role "client".
 
 The keys are derived from this host's member key, so the servers' files do not change. They end when that key is
-retired. To renew a key, make it again under the same name: running mounts go on with the new file.`,
+retired. To renew a key, make it again under the same name in an empty DIR: running mounts go on with the new file.`,
 		Example:           "  rfs client key --dir keys node{001..512}\n  rfs client key --ttl 30d guest1",
 		Args:              cli.Args(cobra.MinimumNArgs(1)),
 		ValidArgsFunction: o.complete(clientNodes),

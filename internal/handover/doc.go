@@ -16,5 +16,6 @@
 //
 // Each zero byte carries its descriptors as SCM_RIGHTS. The body is one value of encoding/gob, which goes by the names
 // of fields. A field whose absence does no harm may be added. Any other change needs a new format. A successor must
-// read all earlier formats, and answer in that of the Offer. Golden bytes are in testdata.
+// read all earlier formats, and answer in that of the Offer. An Upgrade goes from the newer program to the older one,
+// and so stays in format 1. Golden bytes are in testdata.
 package handover

@@ -11,6 +11,7 @@ import (
 type Upgrade struct {
 	Program string // an absolute path
 	IfOther bool   // the mount does nothing if it runs this very file
+	Secret  string // see SecretOf
 }
 
 // An Offer begins a handover.
@@ -61,6 +62,7 @@ type State struct {
 	Wishes     []Wish
 	Rings      *Rings
 	Losses     []Loss
+	Unstored   []Loss // changes that a lost session has taken along. A death turns them into Losses; PID is a thread
 }
 
 // Device is the kernel's end of the mount.

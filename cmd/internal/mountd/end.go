@@ -18,7 +18,7 @@ import (
 // umount` waits for that by means of an abstract Unix socket:
 //
 //	rfs mount     listens on @rfs-mount-MAJOR:MINOR until all is written
-//	rfs umount    connects, unmounts, and reads until the connection ends. Nobody has to accept it
+//	rfs umount    connects, unmounts, and reads until the connection ends. The mount accepts it only to report a loss
 
 // Unmount unmounts dir, removes it if rmdir is true, and then waits until all data is written, unless lazy is true.
 // If the wait is long, it prints a message to notice.
@@ -54,6 +54,15 @@ func announceEnd(device uint64) (*net.UnixListener, error) {
 	return net.ListenUnix("unix", &net.UnixAddr{Name: endSocket(device)})
 }
 
+// tellLoss gives the commands that wait for the end a byte.
+func tellLoss(end *net.UnixListener) {
+	_ = end.SetDeadline(time.Now().Add(100 * time.Millisecond)) // if this fails, so does Accept
+	for c, err := end.Accept(); err == nil; c, err = end.Accept() {
+		_, _ = c.Write([]byte{1}) // it may be gone
+		_ = c.Close()
+	}
+}
+
 // AwaitEnd returns a function that waits until the process of the mount at dir has finished, or ctx ends. The
 // function returns at once if the process has no socket: if it has died, is of release 0.1, or is `rfs dev`.
 func AwaitEnd(ctx context.Context, dir string, notice io.Writer) (wait func() error) {
@@ -61,6 +70,10 @@ func AwaitEnd(ctx context.Context, dir string, notice io.Writer) (wait func() er
 	if err != nil {
 		return func() error { return nil }
 	}
+	return awaitEndOf(ctx, device, dir, notice)
+}
+
+func awaitEndOf(ctx context.Context, device uint64, dir string, notice io.Writer) (wait func() error) {
 	c, err := new(net.Dialer).DialContext(ctx, "unix", endSocket(device))
 	if err != nil {
 		return func() error { return nil }
@@ -71,7 +84,9 @@ func AwaitEnd(ctx context.Context, dir string, notice io.Writer) (wait func() er
 		defer time.AfterFunc(2*time.Second, func() {
 			fmt.Fprintf(notice, "rfs: %s is unmounted; waiting until its unwritten data is written\n", dir)
 		}).Stop()
-		_, _ = io.Copy(io.Discard, c)
+		if n, _ := io.Copy(io.Discard, c); n > 0 {
+			return fmt.Errorf("%s is unmounted, but its last changes may not have reached the cluster: see the mount's log", dir)
+		}
 		return ctx.Err()
 	}
 }

@@ -7,8 +7,10 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
+	"runtime/metrics"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -56,8 +58,8 @@ func keepOn(cpus unix.CPUSet) error {
 // health checks.
 const idleTime, idleCalls, idleBytes = 45 * time.Second, 500, 1 << 20
 
-// whenIdle calls do each time that a mount becomes idle, until ctx ends.
-func whenIdle(ctx context.Context, usage func() []attr.OpCount, do func()) {
+// whenIdle calls do after each idleTime in which a mount was idle, until ctx ends. first says that it has become so.
+func whenIdle(ctx context.Context, usage func() []attr.OpCount, do func(first bool)) {
 	var before attr.OpCount
 	for was := false; pause.For(ctx, idleTime); {
 		var now attr.OpCount
@@ -65,18 +67,41 @@ func whenIdle(ctx context.Context, usage func() []attr.OpCount, do func()) {
 			now.Calls, now.Bytes = now.Calls+x.Calls, now.Bytes+x.Bytes
 		}
 		idle := now.Calls < before.Calls+idleCalls && now.Bytes < before.Bytes+idleBytes
-		if idle && !was {
-			do()
+		if idle {
+			do(!was)
 		}
 		was, before = idle, now
 	}
 }
 
-// returnMemory returns a function that gives the system all memory that holds nothing.
-func returnMemory(a *arena.Arena) func() {
-	return func() {
-		_ = a.Trim(0) // munmap fails for bad arguments only
-		runtime.GC()  // pools keep their buffers for two collections
-		debug.FreeOSMemory()
+// rest returns a function for whenIdle, which gives the system all memory that holds nothing.
+func rest(a *arena.Arena) func(first bool) {
+	return func(first bool) {
+		if first {
+			_ = a.Trim(0) // munmap fails for bad arguments only
+			runtime.GC()  // pools keep their buffers for two collections
+			debug.FreeOSMemory()
+		}
+		pauseCollector()
 	}
+}
+
+var collectorPaused atomic.Bool
+
+// pauseCollector spares the node the collection that Go forces every 2 minutes, which runs on all processors. The next
+// one comes when the process has grown by an eighth, and restores the settings.
+func pauseCollector() {
+	if collectorPaused.Swap(true) {
+		return
+	}
+	sizes := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
+	metrics.Read(sizes)
+	used, limit := int64(sizes[0].Value.Uint64()-sizes[1].Value.Uint64()), debug.SetMemoryLimit(-1)
+	debug.SetMemoryLimit(min(limit, used+used/8))
+	percent := debug.SetGCPercent(-1)
+	runtime.AddCleanup(new([64]byte), func(struct{}) {
+		debug.SetGCPercent(percent)
+		debug.SetMemoryLimit(limit)
+		collectorPaused.Store(false)
+	}, struct{}{})
 }

@@ -2,6 +2,7 @@ package mountd
 
 import (
 	"context"
+	"runtime/metrics"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -21,9 +22,32 @@ func TestAMountReturnsMemoryOnceAfterEachUse(t *testing.T) {
 				stop()
 			}
 			return work[:n]
-		}, func() { returned = append(returned, n) })
+		}, func(first bool) {
+			if first {
+				returned = append(returned, n)
+			}
+		})
 		if !slices.Equal(returned, []int{2, 5}) {
 			t.Errorf("memory went back in the periods %v", returned)
 		}
 	})
+}
+
+var garbage []byte
+
+func TestGrowthEndsThePauseOfTheCollector(t *testing.T) {
+	settings := func() [2]uint64 {
+		all := []metrics.Sample{{Name: "/gc/gogc:percent"}, {Name: "/gc/gomemlimit:bytes"}}
+		metrics.Read(all)
+		return [2]uint64{all[0].Value.Uint64(), all[1].Value.Uint64()}
+	}
+	before := settings()
+	pauseCollector()
+	pauseCollector()
+	for collectorPaused.Load() {
+		garbage = make([]byte, 64<<10)
+	}
+	if got := settings(); got != before {
+		t.Errorf("the settings are %v, and were %v", got, before)
+	}
 }

@@ -93,20 +93,23 @@ func defaultLog(dir string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	logs := "/var/log/rfs"
-	if os.Geteuid() != 0 {
-		state := os.Getenv("XDG_STATE_HOME")
-		if state == "" {
-			home, err := os.UserHomeDir()
-			if err != nil {
-				return "", err
-			}
-			state = filepath.Join(home, ".local", "state")
-		}
-		logs = filepath.Join(state, "rfs")
+	logs, err := logDir()
+	if err != nil {
+		return "", err
 	}
 	name := strings.ReplaceAll(strings.Trim(abs, "/"), "/", "-")
 	return filepath.Join(logs, "mount-"+name+".log"), os.MkdirAll(logs, 0o750)
+}
+
+func logDir() (string, error) {
+	if os.Geteuid() == 0 {
+		return "/var/log/rfs", nil
+	}
+	if state := os.Getenv("XDG_STATE_HOME"); state != "" {
+		return filepath.Join(state, "rfs"), nil
+	}
+	home, err := os.UserHomeDir()
+	return filepath.Join(home, ".local", "state", "rfs"), err
 }
 
 // journalStream returns a file whose lines go to systemd's journal under a name, like those of systemd-cat(1).

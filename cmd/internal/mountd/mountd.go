@@ -61,9 +61,10 @@ type process struct {
 	fs    *admin.Files
 	m     *mount.Server
 	offer handover.Offer // what the mount shows
+	hides error          // why it can have no successor; see checkHidden
 
 	end      *net.UnixListener // see announceEnd; may be nil
-	upgrades <-chan *net.UnixConn
+	upgrades <-chan order
 	// standIn leads to the stand-in, and standsIn is its own end (standin.go). Both may be nil.
 	standIn, standsIn *net.UnixConn
 
@@ -117,6 +118,9 @@ func Serve(ctx context.Context, r Request) (err error) {
 func (p *process) mount(ctx context.Context) error {
 	if err := p.configure(); err != nil {
 		return err
+	}
+	if p.hides = p.checkHidden(); p.hides != nil {
+		p.log.Warn("the mount takes no upgrade, and ends if this process is killed", "err", p.hides)
 	}
 	if err := p.serveMetrics(); err != nil {
 		return err
@@ -206,7 +210,7 @@ func (p *process) listen() {
 		return
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	go whenIdle(ctx, p.m.Usage, returnMemory(p.fs.Cluster.Arena))
+	go whenIdle(ctx, p.m.Usage, rest(p.fs.Cluster.Arena))
 	upgrades, err := listenForUpgrades(ctx, p.offer.Device)
 	if p.upgrades, p.stopListening = upgrades, stop; err != nil {
 		p.log.Warn("the mount takes no upgrades", "err", err)
@@ -219,8 +223,8 @@ func (p *process) serve(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 		case <-p.m.Done():
-		case c := <-p.upgrades:
-			if passed := p.upgrade(ctx, c); passed && p.standsIn != nil {
+		case o := <-p.upgrades:
+			if passed := p.upgrade(ctx, o); passed && p.standsIn != nil {
 				return p.standInUntilEnd(ctx)
 			} else if passed {
 				return nil
@@ -228,7 +232,12 @@ func (p *process) serve(ctx context.Context) error {
 		}
 	}
 	p.stopListening()
-	err := errors.Join(serveUntil(ctx, p.m), p.fs.End())
+	err := serveUntil(ctx, p.m)
+	ended := p.fs.End()
+	if ended != nil && p.m.HadUnstored() && p.end != nil {
+		tellLoss(p.end)
+	}
+	err = errors.Join(err, ended)
 	p.tellStandIn(handover.Answer{Error: handover.Text(err)})
 	return err
 }

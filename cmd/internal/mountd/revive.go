@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"rfs"
 	"rfs/internal/base/pause"
 	"rfs/internal/cli"
 	"rfs/internal/handover"
@@ -21,7 +22,7 @@ const ReviveFlag = "revive"
 // it takes its exit for the end. That of a staging must end with its parent.
 func (p *process) reviver() *exec.Cmd {
 	program, err := os.Executable()
-	if err != nil || inForeground() || p.opts.Detached || p.opts.NoRevive {
+	if err != nil || p.hides != nil || inForeground() || p.opts.Detached || p.opts.NoRevive {
 		return nil
 	}
 	return &exec.Cmd{Args: slices.Concat([]string{program, "mount", "--" + ReviveFlag}, p.Flags, []string{"--"}), Env: backgroundEnv()}
@@ -51,7 +52,12 @@ func Revive(ctx context.Context, r Request) error {
 	p.log.Error("the mount's process has died: programs wait for this one", "point", r.Dir)
 	p.m, err = mount.Revive(ctx, first, func(ctx context.Context, offer handover.Offer) (mount.Config, error) {
 		p.offer = offer
-		if err := p.reconnect(ctx); err != nil {
+		err := p.reconnect(ctx)
+		for errors.Is(err, rfs.ErrUnavailable) && pause.For(ctx, time.Second) { // a soft mount outlasts an outage, too
+			p.log.Warn("the new process still waits for the cluster", "err", err)
+			err = p.reconnect(ctx)
+		}
+		if err != nil {
 			return mount.Config{}, err
 		}
 		return p.mountConfig(), nil

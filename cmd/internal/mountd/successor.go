@@ -1,6 +1,7 @@
 package mountd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -37,14 +39,10 @@ type successor struct {
 	joined handover.Answer
 }
 
-// upgrade carries out the command at the other end of c, and reports whether a successor serves the mount now.
-func (p *process) upgrade(ctx context.Context, c *net.UnixConn) bool {
+// upgrade carries out an order, and reports whether a successor serves the mount now.
+func (p *process) upgrade(ctx context.Context, o order) bool {
+	c, to := o.conn, o.Upgrade
 	defer c.Close()
-	var to handover.Upgrade
-	if _, err := handover.Receive(ctx, c, &to); err != nil {
-		_ = handover.Send(ctx, c, handover.Answer{Error: err.Error()}, nil)
-		return false
-	}
 	asked, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go func() {
@@ -79,7 +77,7 @@ func (p *process) passTo(ctx context.Context, to handover.Upgrade) (none handove
 	defer s.conn.Close()
 	var paused time.Time
 	if err = p.invite(ctx, s); err == nil {
-		paused, err = p.m.HandOver(ctx, s.conn, func() { p.dismiss(s) })
+		paused, err = p.m.HandOver(ctx, s.conn, s.joined.Session, s.joined.Nonce, func() { p.dismiss(s) })
 	} else {
 		p.dismiss(s)
 	}
@@ -114,7 +112,27 @@ func (p *process) checkProgram(to handover.Upgrade) (needed bool, _ error) {
 	if device, _ := deviceOf(to.Program); device == p.offer.Device {
 		return false, fmt.Errorf("%s lies on the mount itself: copy it to a local disk", to.Program)
 	}
-	return true, nil
+	return p.hides == nil, p.hides
+}
+
+// checkHidden fails if the mount is about to hide a file that a successor opens, which would then wait for itself.
+func (p *process) checkHidden() error {
+	program, _ := os.Executable()
+	logs, _ := logDir()
+	t, point := &p.cfg.Transport, resolve(p.Dir)+"/"
+	for _, path := range []string{program, cmp.Or(p.opts.Log, logs), p.opts.Config, p.opts.CacheDir, p.cfg.KeyFile, t.TLSCert, t.TLSKey, t.TLSCA} {
+		if path != "" && strings.HasPrefix(resolve(path)+"/", point) {
+			return fmt.Errorf("the mount hides %s, which a new process needs: put that elsewhere, and mount again", path)
+		}
+	}
+	return nil
+}
+
+// resolve returns an absolute path, without links if it exists.
+func resolve(path string) string {
+	path, _ = filepath.Abs(path)
+	resolved, _ := filepath.EvalSymlinks(path)
+	return cmp.Or(resolved, path)
 }
 
 func (p *process) start(program string) (*successor, error) {

@@ -3,6 +3,7 @@ package mountd
 import (
 	"context"
 	"crypto/rand"
+	"crypto/subtle"
 	"errors"
 	"fmt"
 	"io"
@@ -22,8 +23,7 @@ import (
 )
 
 // Each mount listens for upgrades on the abstract Unix socket @rfs-upgrade-MAJOR:MINOR-RANDOM, which commands find in
-// /proc/net/unix. Another user cannot take that name first. Both ends talk only to their own user, since the mount runs
-// the program that it is given.
+// /proc/net/unix. Another user cannot take that name first. Both ends talk only to their own user.
 
 const upgradeSockets = "@rfs-upgrade-"
 
@@ -49,7 +49,7 @@ func ShowUpgraded(w io.Writer, all []Upgraded) {
 
 // ErrNoUpgrade says that a mount does not listen for upgrades.
 var ErrNoUpgrade = errors.New("no mount of yours there takes an upgrade: run the command as the user who has mounted it, in the same network namespace. " +
-	"A mount of release 0.4 or earlier, of `rfs dev` or of `rfs ondemand` needs an unmount")
+	"If its process has just died, try again when programs go on. A mount of release 0.4 or earlier, of `rfs dev` or of `rfs ondemand` needs an unmount")
 
 // Upgrade has a program take over the mount on dir, or all mounts of this user if dir is empty. It returns those that
 // have passed, also beside an error. If one takes long, it says so on notice.
@@ -107,6 +107,9 @@ func askToUpgrade(ctx context.Context, socket string, to handover.Upgrade, notic
 	if !isOwnUser(c) {
 		return a, ErrNoUpgrade
 	}
+	if to.Secret, err = handover.SecretOf(c); err != nil {
+		return a, err
+	}
 	defer time.AfterFunc(5*time.Second, func() {
 		fmt.Fprintln(notice, "rfs: the upgrade waits for the cluster, or for calls under way; Ctrl-C ends it, unless the new process has confirmed")
 	}).Stop()
@@ -122,31 +125,50 @@ func isOwnUser(c *net.UnixConn) bool {
 	return err == nil && int(peer.Uid) == os.Geteuid()
 }
 
-// listenForUpgrades sends the connections of the mount's user to a channel, until ctx ends.
-func listenForUpgrades(ctx context.Context, device uint64) (<-chan *net.UnixConn, error) {
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: upgradeSocketsOf(device) + rand.Text()})
+// An order is an Upgrade that the mount may carry out, and the connection for its answer.
+type order struct {
+	handover.Upgrade
+	conn *net.UnixConn
+}
+
+// listenForUpgrades sends the orders to a channel, until ctx ends.
+func listenForUpgrades(ctx context.Context, device uint64) (<-chan order, error) {
+	secret, shown, err := handover.NewSecret()
 	if err != nil {
 		return nil, err
 	}
-	context.AfterFunc(ctx, func() { _ = l.Close() })
-	commands := make(chan *net.UnixConn)
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: upgradeSocketsOf(device) + rand.Text()})
+	if err != nil {
+		return nil, errors.Join(err, shown.Close())
+	}
+	context.AfterFunc(ctx, func() { _ = errors.Join(l.Close(), shown.Close()) })
+	orders := make(chan order)
 	go func() {
 		for ctx.Err() == nil {
 			if c, err := l.AcceptUnix(); err == nil {
-				offer(ctx, c, commands)
+				go takeOrder(ctx, c, secret, orders)
 			} else { // the process may be out of descriptors
 				pause.For(ctx, 100*time.Millisecond)
 			}
 		}
 	}()
-	return commands, nil
+	return orders, nil
 }
 
-// offer passes a connection on when the mount has time for it.
-func offer(ctx context.Context, c *net.UnixConn, to chan<- *net.UnixConn) {
+// takeOrder checks an order, and passes it on when the mount has time for it.
+func takeOrder(ctx context.Context, c *net.UnixConn, secret string, to chan<- order) {
+	o, err := order{conn: c}, ErrNoUpgrade
 	if isOwnUser(c) {
+		_, err = handover.Receive(ctx, c, &o.Upgrade)
+	}
+	if err == nil && subtle.ConstantTimeCompare([]byte(o.Secret), []byte(secret)) == 0 {
+		err = handover.ErrNoSecret
+	}
+	if err != nil {
+		_ = handover.Send(ctx, c, handover.Answer{Error: err.Error()}, nil) // it may be gone
+	} else {
 		select {
-		case to <- c:
+		case to <- o:
 			return
 		case <-ctx.Done():
 		}

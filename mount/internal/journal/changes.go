@@ -2,6 +2,8 @@ package journal
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +18,7 @@ type Change struct {
 	Inode  rfs.InodeID
 	By     fair.Key
 	Thread uint32 // 0 if unknown
+	Bytes  bool   // it is not only of names or attributes
 }
 
 // Changes has a Change from before a request begins until the servers have its effect.
@@ -124,6 +127,18 @@ func (cs *Changes) settle(s *shard) {
 			cs.count.Add(-1)
 		}
 	}
+}
+
+// Unstored returns the changes that the servers lack.
+func (cs *Changes) Unstored() (all []Change) {
+	cs.settleAll()
+	for i := range cs.shards {
+		s := &cs.shards[i]
+		s.mu.Lock()
+		all = slices.AppendSeq(all, maps.Keys(s.marks))
+		s.mu.Unlock()
+	}
+	return all
 }
 
 // Lose removes the changes of a dead process, each after a call of lost.

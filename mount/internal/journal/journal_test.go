@@ -75,14 +75,14 @@ func TestOnlyUnstoredChangesAreLost(t *testing.T) {
 	cs := j.Changes
 	cs.IsStored = func(ino rfs.InodeID) bool {
 		if ino == overtaken {
-			cs.Begin(Change{ino, ada, 0}).End()
+			cs.Begin(Change{ino, ada, 0, true}).End()
 		}
 		return ino != unstored
 	}
-	cs.Begin(Change{stored, bob, 0}).End()
-	cs.Begin(Change{unstored, ada, 0}).End()
-	cs.Begin(Change{underWay, ada, 0})
-	cs.Begin(Change{overtaken, ada, 0}).End()
+	cs.Begin(Change{stored, bob, 0, true}).End()
+	cs.Begin(Change{unstored, ada, 0, true}).End()
+	cs.Begin(Change{underWay, ada, 0, true})
+	cs.Begin(Change{overtaken, ada, 0, true}).End()
 	cs.Synced(stored)
 	var lost []rfs.InodeID
 	for range 2 { // a second death fails no handle again

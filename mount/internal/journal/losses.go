@@ -19,6 +19,8 @@ import (
 type Losses struct {
 	table *Table[handover.Loss]
 	count atomic.Int64
+	// near counts the errors by a hash. Some are never told, and must not make all later calls take the lock.
+	near [1024]atomic.Int32
 
 	mu        sync.Mutex
 	owed      map[handover.Loss]*handover.Loss
@@ -35,6 +37,10 @@ func newLosses(table *Table[handover.Loss]) *Losses {
 
 func lossOf(ino rfs.InodeID, by fair.Key, pid uint32) handover.Loss {
 	return handover.Loss{Inode: ino, User: by.User, Job: by.Job, PID: pid}
+}
+
+func (ls *Losses) nearTo(l handover.Loss) *atomic.Int32 {
+	return &ls.near[(uint64(l.Inode)+31*uint64(l.User)+131*uint64(l.Job))%uint64(len(ls.near))]
 }
 
 // Owe adds the errors for one change. pid is 0 if its process is unknown.
@@ -57,6 +63,7 @@ func (ls *Losses) index(l *handover.Loss) {
 	if ls.owed[*l] = l; l.PID != 0 {
 		ls.processes = append(ls.processes, *l)
 	}
+	ls.nearTo(*l).Add(1)
 	ls.count.Add(1)
 }
 
@@ -72,6 +79,9 @@ func (ls *Losses) All() []handover.Loss {
 
 // TellLook is for a call that opens an inode, or looks a name up in it.
 func (ls *Losses) TellLook(ino rfs.InodeID, by fair.Key) bool {
+	if ls.nearTo(lossOf(ino, by, 0)).Load() == 0 {
+		return false
+	}
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	return ls.take(lossOf(ino, by, 0))
@@ -82,6 +92,9 @@ func (ls *Losses) TellSync(ino rfs.InodeID) bool { return ls.TellLook(ino, fair.
 
 // TellChange is for any change or sync by a thread. A user who is told so may look again.
 func (ls *Losses) TellChange(by fair.Key, thread uint32) bool {
+	if ls.nearTo(lossOf(0, by, 0)).Load() == 0 {
+		return false
+	}
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	if told := ls.tellProcess(by, thread); !ls.take(lossOf(0, by, 0)) {
@@ -114,6 +127,7 @@ func (ls *Losses) take(l handover.Loss) bool {
 	if ok {
 		ls.table.Remove(record)
 		delete(ls.owed, l)
+		ls.nearTo(l).Add(-1)
 		ls.count.Add(-1)
 	}
 	return ok

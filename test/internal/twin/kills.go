@@ -16,8 +16,10 @@ import (
 )
 
 // startInBackground starts a mount that outlives its process. The process that it returns only stands for the mount.
+// Its environment leads into the mount itself, as a user's may.
 func (s *Site) startInBackground(m *mount, options string) (*process, error) {
-	if err := s.command(s.bin+"/rfs", "mount", "--background", "-o", options+",log="+s.path("log"), m.point); err != nil {
+	err := s.command("env", "PWD="+m.point, "LD_LIBRARY_PATH="+m.point+"/lib", s.bin+"/rfs", "mount", "--background", "-o", options+",log="+s.path("log"), m.point)
+	if err != nil {
 		return nil, err
 	}
 	m.umount = func() error { return s.command(s.bin+"/rfs", "umount", m.point) }

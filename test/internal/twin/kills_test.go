@@ -61,6 +61,54 @@ func (s *story) stored() {
 	}
 }
 
+// A kill follows at once upon calls that leave no bytes behind.
+func (s *story) noBytes() {
+	log, input := s.open(s.a.point+"/wal", os.O_RDWR|os.O_CREATE|unix.O_DSYNC), s.create("/chmod", "kept")
+	s.check(input.Sync())
+	pid, err := s.a.server(0)
+	_, wrote := log.WriteString("one")
+	s.check(errors.Join(err, wrote, input.Chmod(0o600), unix.Kill(pid, unix.SIGKILL)))
+	_, err = s.a.server(pid)
+	s.check(err)
+	s.has(log, "one")
+	s.has(input, "kept")
+}
+
+// A soft mount gives up on calls during an outage, but not on itself.
+func (s *story) soft() {
+	m, err := s.site.mount(",soft,timeo=10", true)
+	s.check(err)
+	defer m.unmount()
+	s.check(os.WriteFile(s.b.point+"/soft", []byte("text"), 0o644))
+	s.check(s.open(s.b.point+"/soft", os.O_RDONLY).Sync())
+	s.site.daemon.kill()
+	s.check(m.killServer(unix.SIGKILL))
+	waits := until("the successor tries again", func() error {
+		log, err := os.ReadFile(s.site.path("log"))
+		return unless(bytes.Contains(log, []byte("still waits for the cluster")), "the revival", err)
+	})
+	s.check(errors.Join(waits, s.site.startDaemon()))
+	s.check(until("the mount goes on", func() error { _, err := os.ReadFile(m.point + "/soft"); return err }))
+}
+
+// Suspects are repeated one after the other, and an upgrade comes in between.
+func (s *story) suspects() {
+	const waiters = 3
+	held, got := s.open(s.b.point+"/wanted", os.O_RDWR|os.O_CREATE), make(chan error, waiters)
+	s.check(lockAll(held, unix.F_OFD_SETLK))
+	for range waiters {
+		f := s.open(s.a.point+"/wanted", os.O_RDWR)
+		go func() { got <- errors.Join(lockAll(f, unix.F_OFD_SETLKW), f.Close()) }()
+	}
+	s.killWhenStored()
+	s.kill(unix.SIGKILL)
+	s.upgrade()
+	s.check(held.Close())
+	for range waiters {
+		s.check(<-got)
+	}
+}
+
 func (s *story) lost() {
 	dirty, table := s.create("/dirty", "old"), s.create("/table", "..")
 	s.check(errors.Join(dirty.Sync(), table.Sync()))

@@ -38,6 +38,8 @@ func TestSuccessors(t *testing.T) {
 		"upgrade/handles": (*story).handles, "upgrade/busy": (*story).busy, "upgrade/broken": (*story).broken,
 		"kill/stored": (*story).stored, "kill/lost": (*story).lost, "kill/locks": (*story).locks,
 		"kill/any-moment": (*story).anyMoment, "kill/evicted": (*story).evicted, "kill/barred": (*story).barred,
+		"kill/no-bytes": (*story).noBytes, "kill/soft": (*story).soft, "kill/suspects": (*story).suspects,
+		"upgrade/refused": (*story).refused, "upgrade/hidden": (*story).hidden,
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := &story{T: t, site: site}
@@ -254,12 +256,40 @@ func (s *story) broken() {
 	s.upgrade()
 }
 
+// A successor would wait for itself if it opened a log below the mount point.
+func (s *story) hidden() {
+	m := &mount{point: s.site.path("mnt/hides")}
+	s.check(os.Mkdir(m.point, 0o755))
+	s.rfs("mount", "--background", "-o", "log="+m.point+"/log", m.point)
+	defer s.rfs("umount", m.point)
+	if err := s.site.command(s.site.bin+"/rfs", "mount", "--upgrade", m.point); !strings.Contains(fmt.Sprint(err), "hides "+m.point+"/log") {
+		s.Errorf("the upgrade is not refused for the log: %v", err)
+	}
+}
+
 func (s *story) upgradeTo(program string) error {
 	c, err := s.a.dial()
 	s.check(err)
 	defer c.Close()
-	_, err = handover.Ask(s.Context(), c, handover.Upgrade{Program: program}, nil)
+	secret, err := handover.SecretOf(c)
+	s.check(err)
+	_, err = handover.Ask(s.Context(), c, handover.Upgrade{Program: program, Secret: secret}, nil)
 	return err
+}
+
+// The mount runs no program for root without capabilities, as in a container.
+func (s *story) refused() {
+	c, err := s.a.dial()
+	s.check(err)
+	defer c.Close()
+	_, unproven := handover.Ask(s.Context(), c, handover.Upgrade{Program: s.site.bin + "/rfs"}, nil)
+	weak := s.site.command("setpriv", "--bounding-set=-all", "--inh-caps=-all", s.site.bin+"/rfs", "mount", "--upgrade", s.a.point)
+	for _, err := range []error{unproven, weak} {
+		if !strings.Contains(fmt.Sprint(err), handover.ErrNoSecret.Error()) {
+			s.Errorf("the upgrade is not refused for that: %v", err)
+		}
+	}
+	s.hasSessions(strconv.Itoa(s.a.cmd.Process.Pid))
 }
 
 // relay stands between a mount and its successor, and kills that after a number of answers.
