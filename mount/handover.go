@@ -245,7 +245,7 @@ func (st *standstill) pass(ctx context.Context, conn *net.UnixConn) (err error) 
 	if _, err := handover.Ask(ctx, conn, handover.Requests{All: requests}, nil); err != nil {
 		return err
 	}
-	st.guards.stop() // from now on, the death of this process must not abort the connection
+	st.guards().stop() // from now on, the death of this process must not abort the connection
 	st.fs.c.Withdraw()
 	return nil
 }

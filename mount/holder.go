@@ -83,8 +83,8 @@ func runHolder(successor *exec.Cmd, point string, ended chan struct{}, fds ...in
 	return stop, err
 }
 
-// offMount returns an environment without paths into the mount. A shell or the dynamic loader would wait for them, while
-// the mount waits for that process. Shells also visit PWD and OLDPWD, which may lead there by a link.
+// offMount returns an environment without paths into the mount. A shell would wait for them, while the mount waits for it.
+// Shells also visit PWD and OLDPWD, which may lead there by a link.
 func offMount(env []string, point string) (kept []string) {
 	isInside := func(path string) bool { return strings.HasPrefix(filepath.Clean(path)+"/", point+"/") }
 	for _, v := range env {

@@ -53,7 +53,7 @@ func TakeOver(ctx context.Context, cfg Config, conn *net.UnixConn) (*Server, err
 		s.dev.requests.Keep(r)
 	}
 	unshare := s.fs.records.shareWith(state.Client.Session, state.Client.Nonce)
-	s.guards = s.guard()              // the predecessor's have ended
+	go s.guards()                     // the predecessor's have ended
 	_ = conn.SetDeadline(time.Time{}) // nothing but the predecessor ends this wait
 	var left handover.Answer
 	if _, err := handover.Receive(context.WithoutCancel(ctx), conn, &left); err != nil || left.Error != "" {

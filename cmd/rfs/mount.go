@@ -229,7 +229,7 @@ func newUmount(o *options) *cobra.Command {
 		Aliases: []string{"unmount"},
 		Short:   "Unmount the file system and write unwritten data",
 		Long: `Unmount the file system, and wait until its unwritten data is written and its session has ended. The command fails
-if a mount in the background could not write it all. With --lazy it does not wait.
+if a mount in the background, without -o norevive, could not write it all. With --lazy it does not wait.
 
 A mount namespace that was made meanwhile, such as that of a container, may have a copy of the mount. The mount ends only with
 that copy, unless --rmdir takes it away.`,

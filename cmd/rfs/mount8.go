@@ -64,8 +64,8 @@ func reload(c *cobra.Command, dir, opts string, sloppy bool) error {
 		return err
 	}
 	done, err := mountd.Upgrade(c.Context(), dir, handover.Upgrade{Program: program, IfOther: true}, c.ErrOrStderr())
-	if mountd.ShowUpgraded(c.OutOrStdout(), done); errors.Is(err, mountd.ErrNoUpgrade) {
-		fmt.Fprintf(c.ErrOrStderr(), "rfs: %s is remounted, but keeps its program: %v\n", dir, mountd.ErrNoUpgrade)
+	if mountd.ShowUpgraded(c.OutOrStdout(), done); errors.Is(err, mountd.ErrNoUpgrade) || errors.Is(err, handover.ErrNoSecret) {
+		fmt.Fprintf(c.ErrOrStderr(), "rfs: %s is remounted, but keeps its program: %v\n", dir, err)
 		return nil
 	}
 	return err

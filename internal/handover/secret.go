@@ -48,4 +48,4 @@ func SecretOf(c *net.UnixConn) (string, error) {
 
 // ErrNoSecret refuses an Upgrade.
 var ErrNoSecret = errors.New("this command may not inspect the mount's process, or that is ending: " +
-	"run it with all capabilities of the mount, and not in a container")
+	"run it with the group and all capabilities of the mount, and not in a container")

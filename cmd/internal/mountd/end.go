@@ -56,11 +56,19 @@ func announceEnd(device uint64) (*net.UnixListener, error) {
 
 // tellLoss gives the commands that wait for the end a byte.
 func tellLoss(end *net.UnixListener) {
-	_ = end.SetDeadline(time.Now().Add(100 * time.Millisecond)) // if this fails, so does Accept
-	for c, err := end.Accept(); err == nil; c, err = end.Accept() {
-		_, _ = c.Write([]byte{1}) // it may be gone
-		_ = c.Close()
+	raw, err := end.SyscallConn()
+	if err != nil {
+		return
 	}
+	_ = raw.Control(func(listener uintptr) { // it fails only if that is closed
+		for {
+			fd, _, err := unix.Accept4(int(listener), unix.SOCK_CLOEXEC)
+			if err != nil { // EAGAIN
+				return
+			}
+			_ = errors.Join(unix.Send(fd, []byte{1}, unix.MSG_NOSIGNAL), unix.Close(fd)) // the command may be gone
+		}
+	})
 }
 
 // AwaitEnd returns a function that waits until the process of the mount at dir has finished, or ctx ends. The

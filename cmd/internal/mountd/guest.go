@@ -94,9 +94,9 @@ func pauseCollector() {
 	if collectorPaused.Swap(true) {
 		return
 	}
-	sizes := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
+	sizes := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}, {Name: "/memory/classes/heap/free:bytes"}}
 	metrics.Read(sizes)
-	used, limit := int64(sizes[0].Value.Uint64()-sizes[1].Value.Uint64()), debug.SetMemoryLimit(-1)
+	used, limit := int64(sizes[0].Value.Uint64()-sizes[1].Value.Uint64()-sizes[2].Value.Uint64()), debug.SetMemoryLimit(-1)
 	debug.SetMemoryLimit(min(limit, used+used/8))
 	percent := debug.SetGCPercent(-1)
 	runtime.AddCleanup(new([64]byte), func(struct{}) {

@@ -25,11 +25,8 @@ func (p *process) reviver() *exec.Cmd {
 	if err != nil || p.hides != nil || inForeground() || p.opts.Detached || p.opts.NoRevive {
 		return nil
 	}
-	return &exec.Cmd{Args: slices.Concat([]string{program, "mount", "--" + ReviveFlag}, p.Flags, []string{"--"}), Env: backgroundEnv()}
+	return &exec.Cmd{Args: slices.Concat([]string{program, "mount", "--" + ReviveFlag}, p.Flags, []string{"--"}), Env: successorEnv()}
 }
-
-// backgroundEnv is the environment of a successor in the background, which has no parent to report to.
-func backgroundEnv() []string { return append(os.Environ(), ReadyFD+"=none") }
 
 // Revive is Serve for a process that a mount's holder has started with ReviveFlag.
 func Revive(ctx context.Context, r Request) error {

@@ -94,6 +94,8 @@ func (p *process) passTo(ctx context.Context, to handover.Upgrade) (none handove
 	_ = s.conn.SetDeadline(time.Time{}) // the next call fails for the same reason
 	if _, err := handover.Ask(context.WithoutCancel(ctx), s.conn, left, nil); err != nil {
 		a.Error = fmt.Sprintf("upgrade %s: the new process has died after it took the mount: see its log", a.Point)
+		p.log.Error("the new process has died after it took the mount, which ends unless that had started its holder", "pid", a.PID)
+		return a, nil
 	}
 	a.Pause = time.Since(paused)
 	p.log.Info("a new process serves the mount", "pid", a.PID, "version", a.Version, "pause", a.Pause)
@@ -143,9 +145,7 @@ func (p *process) start(program string) (*successor, error) {
 	defer theirs.Close()
 	cmd := exec.Command(program, slices.Concat([]string{"mount", "--" + TakeOverFlag}, p.Flags, []string{"--", p.m.Point()})...)
 	cmd.ExtraFiles, cmd.Stderr, cmd.SysProcAttr = []*os.File{theirs}, os.Stderr, &syscall.SysProcAttr{Setsid: true}
-	if !inForeground() {
-		cmd.Env = backgroundEnv()
-	}
+	cmd.Env = successorEnv()
 	if err := cmd.Start(); err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}

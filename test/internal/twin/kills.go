@@ -18,7 +18,7 @@ import (
 // startInBackground starts a mount that outlives its process. The process that it returns only stands for the mount.
 // Its environment leads into the mount itself, as a user's may.
 func (s *Site) startInBackground(m *mount, options string) (*process, error) {
-	err := s.command("env", "PWD="+m.point, "LD_LIBRARY_PATH="+m.point+"/lib", s.bin+"/rfs", "mount", "--background", "-o", options+",log="+s.path("log"), m.point)
+	err := s.command("env", "PWD="+m.point, "LD_LIBRARY_PATH=/proc/self/root"+m.point+"/lib", s.bin+"/rfs", "mount", "--background", "-o", options+",log="+s.path("log"), m.point)
 	if err != nil {
 		return nil, err
 	}

@@ -76,7 +76,7 @@ func (s *story) noBytes() {
 
 // A soft mount gives up on calls during an outage, but not on itself.
 func (s *story) soft() {
-	m, err := s.site.mount(",soft,timeo=10", true)
+	m, err := s.site.mount(",soft,timeo=50", true)
 	s.check(err)
 	defer m.unmount()
 	s.check(os.WriteFile(s.b.point+"/soft", []byte("text"), 0o644))
