@@ -23,6 +23,12 @@ func (g *guards) stop() {
 	<-g.stopped
 }
 
+// guards starts the guards at its first call.
+func (s *Server) guards() *guards {
+	s.guarded.Do(func() { s.guarding = s.guard() })
+	return s.guarding
+}
+
 func (s *Server) guard() *guards {
 	const rest = 100 * time.Millisecond // whoever kills all processes of a job gets to this one meanwhile
 	ctx, cancel := context.WithCancel(context.Background())

@@ -70,9 +70,10 @@ type Server struct {
 	conn  string // number of the kernel's connection
 	ended chan struct{}
 
-	number    uint64         // st_dev of the mount
-	guards    func() *guards // starts them once
-	inherited *inheritance   // nil unless this process has taken the mount over
+	number    uint64 // st_dev of the mount
+	guarded   sync.Once
+	guarding  *guards      // see Server.guards
+	inherited *inheritance // nil unless this process has taken the mount over
 }
 
 // Mount mounts cfg.FS and serves it. Its errors say what is wrong and how to fix it.
@@ -122,7 +123,6 @@ func Mount(cfg Config) (*Server, error) {
 func (s *Server) assemble(j *journal.Journal, open func(*fuse.ProtocolServer) (*device, error)) (err error) {
 	cfg := s.cfg
 	s.fs, s.ended = newFileSystem(context.Background(), cfg), make(chan struct{})
-	s.guards = sync.OnceValue(s.guard)
 	s.fs.slow, s.fs.job = cfg.FS.Trace(), jobOf(cfg.FS.Meta())
 	s.fs.limited.meta, _ = cfg.FS.Meta().(limitedMeta)
 	s.fs.c = resume.New(cfg.FS, cfg.Alone, s.recalled, cfg.Log)
