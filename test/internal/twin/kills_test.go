@@ -76,6 +76,9 @@ func (s *story) noBytes() {
 
 // A soft mount gives up on calls during an outage, but not on itself.
 func (s *story) soft() {
+	if s.site.daemon == nil {
+		s.Skip("the cluster runs outside this guest, which cannot stop it")
+	}
 	m, err := s.site.mount(",soft,timeo=50", true)
 	s.check(err)
 	defer m.unmount()
