@@ -17,6 +17,7 @@ import (
 
 	"rfs/internal/base/pause"
 	"rfs/internal/handover"
+	"rfs/internal/host"
 	"rfs/internal/version"
 )
 
@@ -121,20 +122,13 @@ func (p *process) checkProgram(to handover.Upgrade) (needed bool, _ error) {
 func (p *process) checkHidden() error {
 	program, _ := os.Executable()
 	logs, _ := logDir()
-	t, point := &p.cfg.Transport, resolve(p.Dir)+"/"
+	t, point := &p.cfg.Transport, filepath.Clean(host.RealPath(p.Dir))+"/"
 	for _, path := range []string{program, cmp.Or(p.opts.Log, logs), p.opts.Config, p.opts.CacheDir, p.cfg.KeyFile, t.TLSCert, t.TLSKey, t.TLSCA} {
-		if path != "" && strings.HasPrefix(resolve(path)+"/", point) {
+		if path != "" && strings.HasPrefix(filepath.Clean(host.RealPath(path))+"/", point) {
 			return fmt.Errorf("the mount hides %s, which a new process needs: put that elsewhere, and mount again", path)
 		}
 	}
 	return nil
-}
-
-// resolve returns an absolute path, without links if it exists.
-func resolve(path string) string {
-	path, _ = filepath.Abs(path)
-	resolved, _ := filepath.EvalSymlinks(path)
-	return cmp.Or(resolved, path)
 }
 
 func (p *process) start(program string) (*successor, error) {
