@@ -20,6 +20,7 @@ const (
 	archiveTime   = time.Hour // longer than a hunt, and shorter than the jumps of clocks
 	archiveObjs   = 3
 	archiveClones = 3
+	salvagedClone = "salvaged" // nobody reads it
 )
 
 // An archive has the files of a hunt that nobody changes. No write mends them, and they must survive a restore.
@@ -66,6 +67,8 @@ func newArchive(h *hunt) *archive {
 	for i := range archiveClones {
 		h.must("clone", a.addClone(ctx, m, fmt.Sprint("clone", i), h.rand(80+i)))
 	}
+	h.must("clone", a.addClone(ctx, m, salvagedClone, h.rand(80+archiveClones)))
+	a.files = a.files[:len(a.files)-1]
 	h.must("sync", m.SyncFiles(ctx, a.inodes))
 	_, err = h.scope(a.past).CreateSnapshot(ctx, huntSnapshot)
 	h.must("snapshot", err)

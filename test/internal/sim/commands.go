@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"path"
 	"slices"
 	"time"
 
 	"rfs"
+	"rfs/chunkstore"
 	"rfs/fsck"
 	"rfs/internal/tree/subtree"
 	"rfs/internal/vfs"
@@ -31,6 +33,7 @@ var commands = []mishap{
 		h.chores.Go(func() { _, _ = h.fsck(20*time.Second, true) })
 	}},
 	{"target scrub", once(askForScrub)},
+	{"target check --repair", (*hunt).checkTarget},
 	{"pool create", once(createPool)},
 	{"pool rm", once(removePool)},
 	{"meta lead", once(func(ctx context.Context, h *hunt, _ *daemon, rng *rand.Rand) error {
@@ -39,6 +42,9 @@ var commands = []mishap{
 	{"meta group", once(changeGroups)},
 	{"client evict", once(evict)},
 	{"snapshot", once(toggleSnapshot)},
+	{"snapshot restore or clone", func(h *hunt, _ *daemon, rng *rand.Rand) { h.crew.startClone(rng) }},
+	{"trash", once(useTrash)},
+	{"damaged salvage", once(func(ctx context.Context, h *hunt, _ *daemon, _ *rand.Rand) error { return h.salvage(ctx) })},
 	{"settings", once(changeSettings)},
 	{"maintenance", once(func(ctx context.Context, h *hunt, d *daemon, rng *rand.Rand) error {
 		return h.admin.Maintain(ctx, d.node.ID, millis(rng, 20000))
@@ -179,6 +185,23 @@ func askForScrub(ctx context.Context, h *hunt, _ *daemon, rng *rand.Rand) error 
 	return nil
 }
 
+// checkTarget checks a store after a crash or a clean stop. Neither may look like damage.
+func (h *hunt) checkTarget(d *daemon, rng *rand.Rand) {
+	if d == h.spoiled {
+		return
+	}
+	if rng.IntN(2) == 0 {
+		h.stop(d)
+	} else {
+		h.cutPower([]*daemon{d}, rng, 100)
+	}
+	report, err := chunkstore.Check(h.ctx, h.storeOptions(d), chunkstore.CheckOptions{Data: true, Repair: true})
+	if h.must("target check", err); !report.OK() {
+		h.t.Errorf("the check of %s finds %v", d.name, report.Problems)
+	}
+	h.start(d)
+}
+
 // createPool makes a second pool, which gets the new files.
 func createPool(ctx context.Context, h *hunt, _ *daemon, rng *rand.Rand) error {
 	scheme := oneOf(rng, huntSchemes...)
@@ -227,6 +250,30 @@ func toggleSnapshot(ctx context.Context, h *hunt, _ *daemon, _ *rand.Rand) error
 	return err
 }
 
+// useTrash gives the files that are being written a trash, takes it away, or empties it.
+func useTrash(ctx context.Context, h *hunt, _ *daemon, rng *rand.Rand) error {
+	if rng.IntN(3) == 0 {
+		return h.emptyTrash(ctx)
+	}
+	return h.scope(h.crew.dir).SetTrash(ctx, oneOf(rng, 0, 3*time.Second, archiveTime, archiveTime))
+}
+
+func (h *hunt) emptyTrash(ctx context.Context) error {
+	p := retention{root: h.scope(h.crew.dir)}
+	all, err := p.ghosts(ctx)
+	if err != nil {
+		return err
+	}
+	return p.root.Forget(ctx, all, func(subtree.Hit, wire.Status) {})
+}
+
+// salvage gives up the guard of one clone. The files that share its bytes must keep theirs.
+func (h *hunt) salvage(ctx context.Context) error {
+	file := h.scope(h.archive.space)
+	file.IsDir, file.Below = false, [][]byte{[]byte(salvagedClone)}
+	return file.Salvage(ctx)
+}
+
 // changeSettings runs the commands that must not touch any file of the hunt.
 func changeSettings(ctx context.Context, h *hunt, _ *daemon, rng *rand.Rand) error {
 	job := h.newName("job")
@@ -236,8 +283,14 @@ func changeSettings(ctx context.Context, h *hunt, _ *daemon, rng *rand.Rand) err
 	_, limited := h.admin.LimitUser(ctx, 0, new(oneOf[int64](rng, 0, 100)), nil)
 	rule := &metapb.AgeRule{Account: uint64(h.crew.dir), Older: int64(24 * time.Hour), NoTrash: true}
 	_, purged := h.admin.SetAgeRule(ctx, rule)
-	return errors.Join(created, ended, extended, limited, purged, h.admin.ResetClock(ctx),
-		h.admin.SetStock(ctx, &metapb.SetStock{Keep: new(oneOf(rng, 0, int64(time.Second)))}),
+	_, jobLimited := h.admin.LimitJob(ctx, path.Base(h.crew.path), new(oneOf[int64](rng, 0, 100)), nil)
+	stock := oneOf(rng, &metapb.SetStock{Public: []uint64{uint64(h.archive.past)}},
+		&metapb.SetStock{Private: []uint64{uint64(h.archive.past)}})
+	stock.Keep = new(oneOf(rng, 0, int64(time.Second)))
+	policy := &metapb.SetPolicy{Policy: &metapb.Policy{Protect: new(rng.IntN(2) == 0), Snapshots: new(rng.Uint32N(2))}}
+	return errors.Join(created, ended, extended, limited, jobLimited, purged, h.admin.ResetClock(ctx),
+		h.admin.SetStock(ctx, stock), h.scope(h.archive.past).SetPolicy(ctx, policy), h.admin.RevokeKeys(ctx, job),
+		h.admin.SetQuota(ctx, attr.UserAccount(0), attr.Quota{Bytes: 1 << 30}), h.admin.RemoveQuota(ctx, attr.UserAccount(0)),
 		h.admin.SetRebuildWithin(ctx, oneOf(rng, 0, time.Hour)),
 		h.admin.SetQuota(ctx, h.crew.dir, attr.Quota{Bytes: oneOf[int64](rng, 0, 1<<30)}))
 }

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/client"
 	"rfs/client/resume"
 	"rfs/internal/base/pause"
 	"rfs/raftmeta/attr"
@@ -41,6 +43,7 @@ type crew struct {
 
 	mu      sync.Mutex
 	ledgers []*ledger
+	clones  []*volume
 }
 
 func newCrew(h *hunt) *crew {
@@ -72,17 +75,23 @@ func newCrew(h *hunt) *crew {
 		rounds = append(rounds, w.relay, w.relay)
 	}
 	for i, r := range rounds {
-		w.busy.Add(1)
-		w.programs.Go(func() { w.repeat(working, r, h.rand(100+i)) })
+		w.start(func() { w.repeat(working, r, h.rand(100+i)) })
 	}
 	return w
+}
+
+func (w *crew) start(program func()) {
+	w.busy.Add(1)
+	w.programs.Go(func() {
+		defer w.busy.Add(-1)
+		program()
+	})
 }
 
 // A round is a piece of a program's work. Its errors are no fault, since it reports losses by itself.
 type round func(*rand.Rand) error
 
 func (w *crew) repeat(working context.Context, r round, rng *rand.Rand) {
-	defer w.busy.Add(-1)
 	for pause.For(working, millis(rng, 1000)) {
 		if err := r(rng); err != nil {
 			w.h.log.Info("sim: a program fails", "err", err)
@@ -119,6 +128,45 @@ func (w *crew) relay(rng *rand.Rand) error {
 		err = desks[turn%2].use(func(ctx context.Context, m *seat) error { return b.touch(ctx, m, rng) })
 	}
 	return err
+}
+
+// startClone clones a file of the archive or of its snapshot, as a restore from a snapshot does.
+func (w *crew) startClone(rng *rand.Rand) {
+	from, d := oneOf(rng, w.h.archive.files...), oneOf(rng, w.desks...)
+	to := &volume{w.path, w.h.newName("clone"), from.contents}
+	w.start(func() {
+		err := d.use(func(ctx context.Context, m *seat) error { return w.clone(ctx, m, from, to) })
+		if w.h.log.Info("sim: clone", "from", from.path(), "to", to.name, "err", err); err == nil {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.clones = append(w.clones, to)
+		}
+	})
+}
+
+func (w *crew) clone(ctx context.Context, m *seat, from, to *volume) error {
+	a, err := m.Walk(ctx, from.path())
+	if err != nil {
+		return err
+	}
+	src, err := m.Open(ctx, a.Inode, client.OpenRead)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = src.Close(ctx) }()
+	dst, _, err := m.Create(ctx, w.dir, to.name, attr.CreateSpec{Mode: 0o644}, client.OpenWrite)
+	if err != nil {
+		return err
+	}
+	for off, n := int64(0), int64(0); off < a.Size && err == nil; off += n {
+		if n, err = src.CloneRange(ctx, off, dst, off, a.Size-off); errors.Is(err, rfs.ErrUnsupported) {
+			n, err = src.CopyRange(ctx, off, dst, off, a.Size-off)
+		}
+		if err == nil && n == 0 {
+			err = w.h.losses.note(checkLength(a.Inode, int(off), int(a.Size), nil))
+		}
+	}
+	return cmp.Or(err, w.sync(ctx, dst), dst.Close(ctx))
 }
 
 func (w *crew) sync(ctx context.Context, f *resume.File) error {

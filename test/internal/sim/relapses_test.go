@@ -53,6 +53,14 @@ var relapses = map[bug][]insertion{
 	"old-map": {{"raftmeta/replica/recover.go", "func (s *Survivor) adoptMap(", "return nil"}},
 	// A pack that a backup names is freed when it has been rewritten.
 	"freed-pack": {{"raftmeta/state/keptpacks.go", "func (t *Tx) keepForBackups(", "return"}},
+	// Bytes that only a lost target had read as zeros, or as older ones.
+	"silent-zeros": {{"client/damage.go", "func (st *fileState) isSound(", "return true"}},
+	// The status calls a loss healthy.
+	"quiet-status": {{"node/health/damage.go", "func damagedFiles(", "return nil"}},
+	// fsck calls a loss healthy.
+	"quiet-fsck": {
+		{"fsck/report.go", "func (r *report) add(", "if f.Kind == Doubtful || f.Kind == Lost || f.Kind == NoData { return }"},
+	},
 }
 
 // An insertion adds code to a file of the product, below the one line that contains after.

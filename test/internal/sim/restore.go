@@ -49,19 +49,18 @@ func (h *hunt) backUp(ctx context.Context) error {
 	return err
 }
 
-// restore loses all replicas, and follows the runbook. Only the archive is promised to survive, so a new crew begins.
+// restore loses all replicas, or all but one, and follows the runbook. Only the archive is promised to survive, so a
+// new crew begins.
 func (h *hunt) restore(rng *rand.Rand) {
 	h.startAll()
 	h.wait(targetLease) // they fetch the map
-	h.t.Log("all replicas are lost")
 	h.chores.Wait()
 	h.crew.kill()
 	h.undone = h.crew
 	clear(h.images) // the backup has the marks of their tenures
 	h.cutPower(h.metas, rng, 0)
 	first := h.metas[(slices.Index(h.metas, h.frail())+1)%replicas]
-	first.disk = vfs.NewDisk(0)
-	s, err := replica.Restore("meta", first.disk.Pebble(), bytes.NewReader(h.backup), h.log)
+	s, err := h.openSurvivor(first, rng)
 	h.must("restore", err)
 	_, _, err = s.LearnMap(h.ctx, h.transport(h.console), h.arena, noStateDir)
 	h.must("recover", errors.Join(err, s.Recover(first.node.Addr), s.Close()))
@@ -72,6 +71,16 @@ func (h *hunt) restore(rng *rand.Rand) {
 		}
 	}
 	h.crew = newCrew(h)
+}
+
+func (h *hunt) openSurvivor(d *daemon, rng *rand.Rand) (*replica.Survivor, error) {
+	if rng.IntN(3) == 0 {
+		h.t.Logf("all replicas but %s are lost", d.name)
+		return replica.OpenSurvivor("meta", d.disk.Pebble(), h.log)
+	}
+	h.t.Log("all replicas are lost")
+	d.disk = vfs.NewDisk(0)
+	return replica.Restore("meta", d.disk.Pebble(), bytes.NewReader(h.backup), h.log)
 }
 
 // noStateDir does not exist.

@@ -77,6 +77,7 @@ func (h *hunt) judge() error {
 	h.insist("snapshot rm", func(ctx context.Context) error {
 		return unlessGone(h.scope(h.crew.dir).RemoveSnapshot(ctx, huntSnapshot))
 	})
+	h.insist("trash empty", h.emptyTrash)
 	h.insist("trash restore", func(ctx context.Context) error { return h.archive.untrash(ctx, h) })
 	h.wait(recovery)
 	h.insist("healing", h.checkWhole)
@@ -196,6 +197,7 @@ func (h *hunt) parityCovers(ino rfs.InodeID) bool {
 
 // acceptLoss ends the alarm, which must neither cost a further file nor hide a loss.
 func (h *hunt) acceptLoss(lost int) error {
+	h.insist("damaged salvage", h.salvage)
 	h.insist("accept-loss", h.admin.AcceptLoss)
 	h.wait(rebuildAfter)
 	if now := h.audit(); len(now) != lost {
@@ -205,7 +207,8 @@ func (h *hunt) acceptLoss(lost int) error {
 }
 
 func (h *hunt) volumes() []*volume {
-	return slices.Concat(h.archive.files, []*volume{h.archive.trashed}, h.crew.shelf.fresh, h.crew.shelf.replaced)
+	w := h.crew
+	return slices.Concat(h.archive.files, []*volume{h.archive.trashed}, w.shelf.fresh, w.shelf.replaced, w.clones)
 }
 
 // audit reads all files with a new client, and makes one more, since the cluster must take writes again.
