@@ -22,7 +22,10 @@ const (
 // root, which keep the set-ID bits.
 func (fs *fileSystem) beforeWrite(c *call, f *file, ids bool) error {
 	err := fs.ensureUnprivileged(f, ids, func() error { return fs.dropPrivileges(c, ids) })
-	if _, failed := f.Describe(); failed && isGone(err) { // the write reports the loss
+	if !isGone(err) {
+		return err
+	}
+	if _, failed := f.Describe(); failed { // the write reports the loss
 		return nil
 	}
 	return err
