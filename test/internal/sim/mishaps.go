@@ -181,14 +181,16 @@ func (h *hunt) rotTarget(d *daemon, rng *rand.Rand) {
 	}
 	h.spoiled = victim
 	h.losses.badBlocks.Store(true)
-	switch rng.IntN(3) {
+	switch rng.IntN(4) {
 	case 0: // the repairs meet an outage
 		defer once(askForScrub)(h, d, rng)
 		defer oneOf(rng, outages...).do(h, d, rng)
-	case 1: // or reach no other target
+	case 1, 2: // or reach no other target, until their calls time out
+		long := millis(rng, 10000) + 20*time.Second
+		defer h.wait(oneOf(rng, 0, long, long))
 		defer once(askForScrub)(h, d, rng)
 		others := slices.DeleteFunc(h.running(rng), func(d *daemon) bool { return d == h.spoiled })
-		h.cutOff(h.spoiled.name, others, millis(rng, 30000))
+		h.cutOff(h.spoiled.name, others, long)
 	}
 	if d = h.spoiled; rng.IntN(2) == 0 {
 		h.spoil(d, rng)

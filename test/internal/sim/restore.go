@@ -21,16 +21,29 @@ import (
 	"rfs/transport/wire"
 )
 
-func (h *hunt) backUpOrRestore(_ *daemon, rng *rand.Rand) {
+func (h *hunt) backUpOrRestore(d *daemon, rng *rand.Rand) {
 	isFound := func(d *daemon) bool { // otherwise the admin has to copy a map, and those of a hunt are no files
 		n := h.backupMap.NodeOf(d.id)
 		return n != nil && n.Addr == d.node.Addr
 	}
-	if h.undone != nil || h.grouped || rng.IntN(4) == 0 || !slices.ContainsFunc(h.stores, isFound) {
+	switch {
+	case h.undone != nil || h.grouped || rng.IntN(6) == 0 || !slices.ContainsFunc(h.stores, isFound):
 		_ = h.try(0, h.backUp)
-	} else {
+	case h.hasMovedSinceBackup() || rng.IntN(4) == 0:
 		h.restore(rng)
+	default: // a later restore is harder
+		oneOf(rng, (*hunt).grow, (*hunt).removeTarget)(h, d, rng)
 	}
+}
+
+func (h *hunt) hasMovedSinceBackup() bool {
+	var m *placement.Map
+	err := h.try(0, func(ctx context.Context) (err error) {
+		m, err = h.admin.RefreshMap(ctx)
+		return err
+	})
+	same := func(a, b placement.Slot) bool { return slices.Equal(a.Members, b.Members) }
+	return err == nil && !slices.EqualFunc(m.Pools[0].Slots, h.backupMap.Pools[0].Slots, same)
 }
 
 func (h *hunt) backUp(ctx context.Context) error {
