@@ -44,6 +44,11 @@ func (b *rebuilder) replayHistory() error {
 	if err := h.dropHomeless(); err != nil {
 		return err
 	}
+	if _, err := s.o.FS.Stat(s.path(logName(0))); err != nil || h.rep.BadHeaders+h.rep.Dropped > 0 {
+		if err := s.forgetTenure(); err != nil {
+			return err
+		}
+	}
 	var written dirtySet
 	if err := s.restoreCopies(log, &written); err != nil {
 		return err

@@ -25,10 +25,11 @@ type tenant struct {
 	refused time.Time     // the first refusal since the last tenure began
 }
 
-func (n *tenant) begin(number uint64) {
+func (n *tenant) begin(r tenure.Record) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.record, n.seq, n.stored, n.refused = tenure.Record{Number: number, Exact: true}, 0, 0, time.Time{}
+	r.Exact = true
+	n.record, n.seq, n.stored, n.refused = r, 0, 0, time.Time{}
 }
 
 func (n *tenant) current() tenure.Record {
@@ -56,7 +57,7 @@ func (n *tenant) answered(sent tenure.Record, v tenure.Verdict) (ended, renewed 
 		return false, false
 	}
 	if n.record.Void = v.Standing != tenure.Current; !n.record.Void {
-		n.record.Acked, n.record.Number = sent.Sent, max(sent.Number, n.stored)
+		n.record.Acked, n.record.Number, n.record.Heard = sent.Sent, max(sent.Number, n.stored), v.At
 	}
 	return n.record.Void, n.record.Number > sent.Number
 }
@@ -116,9 +117,10 @@ func (s *Server) claim(ctx context.Context, t *target, clean bool) error {
 	if err != nil {
 		return err
 	}
-	number := max(last.Number, v.Last) + 2 // a copy may have the next number, which the renewer stores ahead
-	if err = s.storeTenure(t, tenure.Record{Number: number}); err == nil {
-		t.tenant.begin(number)
+	// A copy may have the next number, which the renewer stores ahead.
+	next := tenure.Record{Number: max(last.Number, v.Last) + 2, Heard: v.At}
+	if err = s.storeTenure(t, next); err == nil {
+		t.tenant.begin(next)
 	}
 	return err
 }
@@ -241,7 +243,7 @@ func (s *Server) storeNextNumber(t *target) uint64 {
 	if r.Void || t.failed.Load() != nil {
 		return 0
 	}
-	if err := t.store.SetTenure(tenure.Encode(tenure.Record{Number: r.Number + 1})); err != nil {
+	if err := t.store.SetTenure(tenure.Encode(tenure.Record{Number: r.Number + 1, Heard: r.Heard})); err != nil {
 		s.log.Warn("next number of the tenure not stored", "target", t.name, "err", err)
 		return 0
 	}
@@ -254,7 +256,7 @@ func (s *Server) endTenure(t *target) {
 		if err := t.store.SetTenure(tenure.Encode(r)); err != nil {
 			s.log.Warn("end of the tenure not stored: the target will be synced", "target", t.name, "err", err)
 		}
-		t.tenant.begin(0) // a second Close must not write to a directory that is no longer locked
+		t.tenant.begin(tenure.Record{}) // a second Close must not write to a directory that is no longer locked
 	}
 }
 

@@ -41,7 +41,7 @@ type Keeper struct {
 
 	mu      sync.Mutex
 	known   Known     // its Map is nil in a new daemon
-	newest  rfs.Epoch // of the maps that this process has admitted
+	newest  rfs.Epoch // no older map replaces the known one; 0 after a recovery
 	checked bool      // the last check has succeeded
 }
 
@@ -51,7 +51,11 @@ func NewKeeper(dir string, cluster rfs.UUID, service Service, log *slog.Logger) 
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		log.Warn("kept cluster map not read: it will be replaced", "dir", dir, "err", err)
 	}
-	return &Keeper{dir: dir, service: service, log: log, changed: make(chan struct{}, 1), known: known}
+	k := &Keeper{dir: dir, service: service, log: log, changed: make(chan struct{}, 1), known: known}
+	if known.Map != nil && known.Map.Has(placement.Version9) { // every recovery then leaves a gap
+		k.newest = known.Map.Epoch
+	}
+	return k
 }
 
 func (k *Keeper) current() Known {
@@ -88,6 +92,9 @@ func (k *Keeper) check(ctx context.Context) error {
 		return fmt.Errorf("%w, of epoch %d, and %s has epoch %d: leave this rfsd running, stop the metadata replicas, "+
 			"and run `rfsd cluster recover` again", ErrOutdated, gaps[i].After, filepath.Join(k.dir, FileName),
 			k.known.Map.Epoch)
+	}
+	if len(gaps) > 0 && !k.known.hasSeen(gaps[len(gaps)-1]) {
+		k.newest = 0
 	}
 	k.known.Gaps = gaps
 	return nil

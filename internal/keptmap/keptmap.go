@@ -32,6 +32,7 @@ import (
 	"rfs"
 	"rfs/placement"
 	"rfs/raftmeta/codec"
+	"rfs/raftmeta/metapb"
 )
 
 const (
@@ -58,9 +59,12 @@ type Known struct {
 // contradicts returns the index of the first recovery that has missed moves of which k knows, or -1.
 func (k Known) contradicts(gaps []Gap) int {
 	return slices.IndexFunc(gaps, func(g Gap) bool {
-		seen := slices.ContainsFunc(k.Gaps, func(own Gap) bool { return own.ID == g.ID })
-		return !seen && k.Map != nil && k.Map.Epoch > g.After && !slices.Contains(g.Members, digest(k.Map))
+		return !k.hasSeen(g) && k.Map != nil && k.Map.Epoch > g.After && !slices.Contains(g.Members, digest(k.Map))
 	})
+}
+
+func (k Known) hasSeen(g Gap) bool {
+	return slices.ContainsFunc(k.Gaps, func(own Gap) bool { return own.ID == g.ID })
 }
 
 // digest identifies the members of all slots.
@@ -88,6 +92,37 @@ func DecodeGaps(b []byte) (gaps []Gap, err error) {
 		return nil, fmt.Errorf("the list of recoveries: %w", err)
 	}
 	return gaps, nil
+}
+
+// A State is the state machine of the first metadata group.
+type State interface {
+	Read(rfs.SessionID, *metapb.Query) (*metapb.Response, error)
+}
+
+// StoredGaps returns the recoveries that a state knows of.
+func StoredGaps(st State) ([]Gap, error) {
+	b, err := ReadRecord(st, RecordKey)
+	if b == nil || err != nil {
+		return nil, err
+	}
+	return DecodeGaps(b)
+}
+
+// ReadRecord returns the value of a record, or nil. No other key may begin with key.
+func ReadRecord(st State, key string) ([]byte, error) {
+	rep, err := st.Read(0, &metapb.Query{Op: &metapb.Query_ListRecords{ListRecords: &metapb.ListRecords{Prefix: []byte(key)}}})
+	if err != nil || len(rep.GetRecords()) == 0 {
+		return nil, err
+	}
+	return rep.GetRecords()[0].GetValue(), nil
+}
+
+// Recoveries counts the recoveries of gaps, also those that later ones have corrected.
+func Recoveries(gaps []Gap) (n int) {
+	for _, g := range gaps {
+		n += len(g.Members)
+	}
+	return n
 }
 
 func (k Known) encode() []byte {

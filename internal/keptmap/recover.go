@@ -107,14 +107,8 @@ func Choose(all []Known) Known {
 
 // Missed returns how many recoveries have happened of which all[0] does not know.
 func Missed(all []Known) (most int) {
-	count := func(k Known) (n int) {
-		for _, g := range k.Gaps {
-			n += len(g.Members)
-		}
-		return n
-	}
 	for _, k := range all {
-		most = max(most, count(k)-count(all[0]))
+		most = max(most, Recoveries(k.Gaps)-Recoveries(all[0].Gaps))
 	}
 	return most
 }

@@ -88,7 +88,7 @@ func (h *hearing) claim() Verdict {
 
 func (h *hearing) standing() Standing {
 	switch mark := h.marks[h.id]; {
-	case h.p.before(mark):
+	case h.p.before(mark), h.isBlank() && mark.Number > 0 && h.m.Has(placement.Version9):
 		return Old
 	case h.p.Void:
 		return Unproven
@@ -99,6 +99,10 @@ func (h *hearing) standing() Standing {
 	}
 	return Unproven
 }
+
+// isBlank reports whether the target has no record. An admin has removed it, a new index may lack flushed
+// versions, or the target is new.
+func (h *hearing) isBlank() bool { return h.p.Record == Record{} }
 
 // runs reports whether a target of the map may still be served there. It serves for half a lease after a heartbeat.
 // Against another address it keeps its place until it is down, so that a short silence does not cost it that.
@@ -174,19 +178,26 @@ func (h *hearing) reserved() string {
 
 // tooOld refuses an old copy, unless it has replaced the original, and the others can bring it up to date. A member
 // that answers without a version helps to give that version up, although the original may still have it.
+//
+// If the others cannot, the admin has to declare the target lost. It returns once its slots await nobody, because only
+// then have they been forfeited, which makes the loss loud.
 func (h *hearing) tooOld() string {
-	const remedy = "if the original is gone for good, remove the file \"" + FileName + "\" from this directory"
-	if !h.mapped.resembles(h.p.Place) {
+	remedy := "if the original is gone for good, remove the file \"" + FileName + "\" from this directory"
+	if !h.mapped.resembles(h.p.Place) && !h.isBlank() {
 		return fmt.Sprintf("this directory is an old copy of target %v, which last ran as %q at %s: start that one; %s",
 			h.id, h.mapped.Name, h.mapped.Addr.Address, remedy)
 	}
+	if remedy += ", which may lose the writes since the copy"; h.m.Has(placement.Version9) {
+		remedy = "if neither is possible, give it up with `rfs target lost`, after which it returns by itself"
+	}
+	t := h.m.Target(h.id)
 	for i := range h.m.Pools {
 		p := &h.m.Pools[i]
 		for j := range p.Slots {
-			if s := &p.Slots[j]; s.Index(h.id) >= 0 && h.wholeOthers(s) < int(p.Scheme.K) {
-				return fmt.Sprintf("this directory is an old copy of target %v, and too few targets of pool %s "+
-					"are current to bring it up to date: start them, or put the original back; "+
-					"%s, which may lose the writes since the copy", h.id, p.Name, remedy)
+			s := &p.Slots[j]
+			if s.Index(h.id) >= 0 && h.wholeOthers(s) < int(p.Scheme.K) && (!t.Lost || h.m.Awaited(p, s) != nil) {
+				return fmt.Sprintf("this directory is an old copy of target %v or has lost files, and too few targets of "+
+					"pool %s are current to bring it up to date: start them, or put the original back; %s", h.id, p.Name, remedy)
 			}
 		}
 	}

@@ -83,7 +83,7 @@ func TestClaims(t *testing.T) {
 		want     any
 	}{
 		{"quick restart", running, 1, home(1), closed, Current},
-		{"restart with a heartbeat under way", running, 1, home(1), Record{5, 90, 100, true, false}, Current},
+		{"restart with a heartbeat under way", running, 1, home(1), Record{Number: 5, Acked: 90, Sent: 100, Exact: true}, Current},
 		{"crash", running, 1, home(1), crashed, Unproven},
 		{"reboot", silent, 1, rebooted, crashed, Unproven},
 		{"moved disk", off, 1, home(2), closed, Current},
@@ -99,7 +99,7 @@ func TestClaims(t *testing.T) {
 		{"old copy elsewhere", off, 1, home(9), copied, "old copy"},
 		{"old copy without its record", off, 1, home(9), Record{}, Unproven},
 		{"old copy in place", running, 1, home(1), copied, Old},
-		{"earlier step", running, 1, home(1), Record{5, 90, 110, true, false}, Old},
+		{"earlier step", running, 1, home(1), Record{Number: 5, Acked: 90, Sent: 110, Exact: true}, Old},
 		{"image of a running server", running, 9, renumbered, Record{}, "node.state_dir"},
 		{"image of a stopped server", off, 9, renumbered, Record{}, "none of its targets"},
 		{"address of another", running, 9, squatter, Record{}, "node.advertise"},
@@ -124,6 +124,44 @@ func TestClaimsAtTheSameTime(t *testing.T) {
 	s.claims(8, Place{home(8).Node, home(7).Addr, "disk"}, Record{}, "is starting")
 	s.now = s.now.Add(2 * lease)
 	s.claims(7, home(8), Record{}, Current)
+}
+
+// Two of three disks are put back. Neither returns before the slot is forfeited, with its record or without.
+func TestOldCopiesWaitForTheForfeit(t *testing.T) {
+	for _, r := range []Record{copied, {}} {
+		s := newSite(t)
+		s.m.Version = placement.Version9
+		s.off()
+		s.set(placement.SetTargetState(s.m, placement.Down, rfs.TargetID{2}))
+		s.claims(1, home(1), r, "rfs target lost")
+		s.set(placement.DeclareLost(s.m, rfs.TargetID{1}))
+		s.claims(1, home(1), r, "too few targets")
+		s.set(placement.DeclareLost(s.m, rfs.TargetID{2}))
+		if s.claims(1, home(1), r, Old); s.m.LastForfeit() == 0 {
+			t.Error("the slot is not forfeited")
+		}
+	}
+}
+
+func TestPositions(t *testing.T) {
+	const began = 100
+	now := Position{Recoveries: 1, Leader: 7, Index: 200}
+	for name, x := range map[string]struct {
+		heard Position
+		lacks bool
+	}{
+		"nothing heard":                {Position{}, false},
+		"this leader":                  {now, false},
+		"an earlier leader":            {Position{1, 6, began}, false},
+		"before a recovery":            {Position{0, 6, 900}, false},
+		"put back with its memory":     {Position{1, 7, 201}, true},
+		"put back, and it has gone on": {Position{1, 6, began + 1}, true},
+		"put back before a recovery":   {Position{2, 6, 5}, true},
+	} {
+		if now.Lacks(x.heard, began) != x.lacks || (Position{}).Lacks(x.heard, began) {
+			t.Errorf("%s: want %v", name, x.lacks)
+		}
+	}
 }
 
 func TestReports(t *testing.T) {

@@ -14,6 +14,7 @@
 //
 // A copy of a directory thus has an earlier number, and a machine that was put back to a snapshot has an earlier step.
 // The number also rises now and then while the store changes, which reveals copies of a running target.
+// Records and verdicts also carry a Position, which reveals a metadata service that was put back.
 // docs/internals/identity.md lists the cases and the limits.
 //
 // The package has no clock, no network and no goroutine. Proofs, verdicts and records are JSON.
@@ -60,6 +61,8 @@ type Record struct {
 	Exact bool `json:"exact,omitzero"`
 	// Void says that the service has ended the tenure.
 	Void bool `json:"void,omitzero"`
+	// Heard is the position in the service's last verdict.
+	Heard Position `json:"heard,omitzero"`
 }
 
 // Step takes a step, unless the last one is still unacknowledged. at is a fine reading of any clock. It orders nothing,
@@ -116,6 +119,8 @@ type Verdict struct {
 	// A claim gets either a refusal with its remedy, or the number of the target's last tenure.
 	Refusal string `json:"refusal,omitzero"`
 	Last    uint64 `json:"last,omitzero"`
+
+	At Position `json:"at,omitzero"`
 }
 
 // Verdicts answer a heartbeat. Zero ones may be left out.

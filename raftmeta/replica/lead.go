@@ -81,7 +81,7 @@ func (r *Replica) newLead(term uint64) *lead {
 	}
 	l.keeper = keeper.New(l.ctx, keeper.Config{
 		State: r.st, Leader: l, CatchUp: catchUp, Transport: o.Transport, Log: r.log, Crowded: l.Crowded,
-		Now: l.clock.Now, Lags: r.hasSilentMember, Arena: o.Arena,
+		Now: l.clock.Now, Lags: r.hasSilentMember, RolledBack: r.group.RolledBack, Arena: o.Arena,
 		SessionLease: o.SessionLease, TargetLease: o.TargetLease, RebuildAfter: o.RebuildAfter, PackRest: o.PackRest, NoBalance: o.NoBalance, CleanRate: o.CleanRate,
 	})
 	l.peers = peering.New(l.ctx, peering.Config{

@@ -158,11 +158,8 @@ func (s *Survivor) ownsMap() bool { return groupstate.Of(s.st).Standing().Self =
 
 // known returns the store's own map.
 func (s *Survivor) known() (k keptmap.Known, err error) {
-	op := &metapb.ListRecords{Prefix: []byte(keptmap.RecordKey)}
-	rep, err := s.st.Read(0, &metapb.Query{Op: &metapb.Query_ListRecords{ListRecords: op}})
-	if k.Map = s.st.Map(); err == nil && len(rep.GetRecords()) > 0 {
-		k.Gaps, err = keptmap.DecodeGaps(rep.GetRecords()[0].GetValue())
-	}
+	k.Map = s.st.Map()
+	k.Gaps, err = keptmap.StoredGaps(s.st)
 	return k, err
 }
 

@@ -37,6 +37,15 @@ func (g *Group) contradicts(m *raftpb.Message) bool {
 	return true
 }
 
+// RolledBack stops a leader whose whole group has lost applied entries. It does not wait.
+func (g *Group) RolledBack(why error) {
+	g.post(func() {
+		g.fail(fmt.Errorf("%w: the metadata was put back to an older state, or has lost flushed writes: %w; "+
+			"put the newer store back, or stop all replicas and type `rfsd cluster recover` on the one with the highest index",
+			errDiverged, why))
+	})
+}
+
 // hasDiverged reports whether an append has another entry than this replica has committed. It compares the last such
 // entry, since logs that agree on an entry agree on all before it.
 func (g *Group) hasDiverged(m *raftpb.Message) bool {

@@ -3,6 +3,7 @@ package keeper
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -44,6 +45,8 @@ type Config struct {
 	CatchUp func(context.Context)
 	Crowded func() bool // reports whether the disks of the replicas are nearly full
 	Lags    func() bool // reports whether a replica misses commands; nil: never
+	// RolledBack stops the replica, because the service has lost commands that it had applied.
+	RolledBack func(why error)
 	// Now is the only time that a chore may compare with one in the state. Package time serves for pauses and leases.
 	Now func() agreed.Time
 
@@ -87,9 +90,13 @@ func New(ctx context.Context, cfg Config) *Keeper {
 	age, drain := &ager{term: t}, &drainer{term: t}
 	deletion := &deleter{term: t, targets: k.Targets, first: firstCursors{}, busy: map[rfs.TargetID]bool{}}
 	passes := []func() rest{
-		t.releaseLeftovers, t.countDirs, t.sweepTrims, t.cleanJobs, (&squeezer{Trash: k.Trash}).pass, t.noteNames,
-		deletion.pass, age.pass, k.Trash.pass, k.Sizes.pass,
-		drain.pass, t.syncSnapshots, tender{t, k.Trash}.pass, (&freer{term: t}).pass,
+		t.releaseLeftovers, t.countDirs, t.sweepTrims, t.noteNames, deletion.pass, k.Sizes.pass,
+		drain.pass, t.syncSnapshots, (&freer{term: t}).pass,
+	}
+	for _, expiry := range []func() rest{
+		t.cleanJobs, (&squeezer{Trash: k.Trash}).pass, age.pass, k.Trash.pass, tender{t, k.Trash}.pass,
+	} {
+		passes = append(passes, k.Targets.rollbacks.afterReport(expiry))
 	}
 	probes := &prober{term: t}
 	passes = append(passes, flusher{t, k.Trash}.pass, probes.pass, probes.watch)
@@ -106,6 +113,10 @@ func New(ctx context.Context, cfg Config) *Keeper {
 // Run does the chores until the leadership ends.
 func (k *Keeper) Run() {
 	defer k.term.lines.Close()
+	if k.Targets.rollbacks.found {
+		k.term.RolledBack(errors.New("an earlier leader has found that"))
+		return
+	}
 	for _, c := range k.chores {
 		k.term.runs.Go(func() { c.run(k.term.ctx) })
 	}

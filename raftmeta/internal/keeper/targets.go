@@ -23,6 +23,8 @@ type Targets struct {
 	tenures tenures
 	onLate  func(*placement.Map, []rfs.TargetID) // Laggards.fellSilent
 
+	rollbacks *rollbackGuard
+
 	mu      sync.Mutex
 	pulses  map[rfs.TargetID]pulse
 	fences  map[rfs.TargetID]uint32 // the target knows of all session ends with lower numbers
@@ -37,6 +39,7 @@ type pulse struct {
 
 func newTargets(t *term) *Targets {
 	ts := &Targets{term: t, spaced: time.Now(), pulses: map[rfs.TargetID]pulse{}, fences: map[rfs.TargetID]uint32{}}
+	ts.rollbacks = newRollbackGuard(t)
 	for _, x := range t.State.Map().Targets {
 		ts.pulses[x.ID] = pulse{seen: ts.spaced}
 	}

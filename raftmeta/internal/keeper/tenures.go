@@ -25,7 +25,11 @@ type tenures struct {
 // Screen judges the proofs of a heartbeat, removes the reports that do not count, and returns the encoded verdicts.
 // After an error the heartbeat must not be acknowledged.
 func (ts *Targets) Screen(ctx context.Context, h *metapb.Heartbeat) ([]byte, error) {
-	verdicts, begun, err := ts.hear(h)
+	proofs, err := ts.proofsOf(h)
+	if err != nil {
+		return nil, err
+	}
+	verdicts, begun, err := ts.hear(h, proofs)
 	if err == nil {
 		err = ts.storeMarks(ctx, begun)
 	}
@@ -35,29 +39,48 @@ func (ts *Targets) Screen(ctx context.Context, h *metapb.Heartbeat) ([]byte, err
 	return []byte(tenure.Encode(verdicts)), nil
 }
 
+// proofsOf returns the proof of each report, or nil for one of release 0.4 or earlier. It fails if one of them shows
+// that the service was put back.
+func (ts *Targets) proofsOf(h *metapb.Heartbeat) ([]*tenure.Proof, error) {
+	proofs := make([]*tenure.Proof, len(h.GetTargets()))
+	for i, r := range h.GetTargets() {
+		if len(r.GetProof()) == 0 {
+			continue
+		}
+		p, err := tenure.Decode[tenure.Proof](string(r.GetProof()))
+		if err != nil {
+			return nil, fmt.Errorf("proof of target %v: %w", attr.UUIDFrom(r.GetTarget()), err)
+		}
+		if err := ts.rollbacks.check(&p); err != nil {
+			return nil, err
+		}
+		proofs[i] = &p
+	}
+	ts.rollbacks.awaited.Store(false)
+	return proofs, nil
+}
+
 // hear also returns the targets whose tenure is not stored yet.
-func (ts *Targets) hear(h *metapb.Heartbeat) (verdicts tenure.Verdicts, begun []rfs.TargetID, err error) {
+func (ts *Targets) hear(h *metapb.Heartbeat, proofs []*tenure.Proof) (
+	verdicts tenure.Verdicts, begun []rfs.TargetID, err error,
+) {
 	n := &ts.tenures
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if err := ts.loadMarks(); err != nil {
 		return nil, nil, err
 	}
-	m, reports := ts.State.Map(), h.GetTargets()
+	m, reports, at := ts.State.Map(), h.GetTargets(), ts.rollbacks.position()
 	h.Targets, verdicts = nil, tenure.Verdicts{}
-	for _, r := range reports {
-		if len(r.GetProof()) == 0 { // releases up to 0.4 send none
+	for i, r := range reports {
+		if proofs[i] == nil {
 			h.Targets = append(h.Targets, r)
 			continue
 		}
 		id := attr.UUIDFrom(r.GetTarget())
-		p, err := tenure.Decode[tenure.Proof](string(r.GetProof()))
-		if err != nil {
-			return nil, nil, fmt.Errorf("proof of target %v: %w", id, err)
-		}
-		v, counts := n.judge.Hear(m, time.Now(), id, p, r.GetFailed())
-		if !counts {
-			verdicts[id] = v
+		v, counts := n.judge.Hear(m, time.Now(), id, *proofs[i], r.GetFailed())
+		v.At = at
+		if verdicts[id] = v; !counts {
 			continue
 		}
 		h.Targets = append(h.Targets, r)

@@ -20,7 +20,8 @@ func TestStepsOutliveTheLeader(t *testing.T) {
 		counts := func(acked, sent uint64) bool {
 			p := tenure.Encode(tenure.Proof{Place: at, Record: tenure.Record{Number: 1, Acked: acked, Sent: sent}})
 			h := &metapb.Heartbeat{Targets: []*metapb.TargetReport{{Target: id[:], Proof: []byte(p)}}}
-			return metatest.Must[[]byte](t)(r.Targets.Screen(t.Context(), h)) == nil && len(h.Targets) == 1
+			verdicts, err := tenure.Decode[tenure.Verdicts](string(metatest.Must[[]byte](t)(r.Targets.Screen(t.Context(), h))))
+			return err == nil && verdicts[id].Standing == tenure.Current && len(h.Targets) == 1
 		}
 		if !counts(0, 10) || !counts(10, 20) {
 			t.Fatal("a heartbeat does not count")

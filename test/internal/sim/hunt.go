@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -198,7 +199,24 @@ func (h *hunt) mend() {
 	for _, d := range h.dead {
 		h.insist("target rm", func(ctx context.Context) error { return unlessGone(h.admin.RemoveTarget(ctx, d.id)) })
 	}
-	h.insist("healing", h.checkWhole)
+	h.insist("healing", func(ctx context.Context) error { return errors.Join(h.giveUpForgetful(ctx), h.checkWhole(ctx)) })
+}
+
+// giveUpForgetful follows the advice for a target whose new index lacks versions, if no other targets can replace them.
+func (h *hunt) giveUpForgetful(ctx context.Context) error {
+	d := h.spoiled
+	if d == nil || d.run == nil || d.run.server.Barred() == nil {
+		return nil
+	}
+	m, err := h.admin.RefreshMap(ctx)
+	for i := 0; err == nil && i < len(m.Pools); i++ {
+		p := &m.Pools[i]
+		if slices.ContainsFunc(p.Slots, func(s placement.Slot) bool { return m.Needs(p, &s, d.id) }) {
+			h.t.Logf("%s is refused, and given up", d.name)
+			return h.giveUp(ctx, d)
+		}
+	}
+	return err
 }
 
 func (h *hunt) checkWhole(ctx context.Context) error {
