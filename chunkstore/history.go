@@ -44,7 +44,7 @@ func (b *rebuilder) replayHistory() error {
 	if err := h.dropHomeless(); err != nil {
 		return err
 	}
-	if _, err := s.o.FS.Stat(s.path(logName(0))); err != nil || h.rep.BadHeaders+h.rep.Dropped > 0 {
+	if !h.isComplete() {
 		if err := s.forgetTenure(); err != nil {
 			return err
 		}
@@ -57,6 +57,13 @@ func (b *rebuilder) replayHistory() error {
 		return err
 	}
 	return h.restartLog(newest.afterDamage())
+}
+
+// isComplete reports whether the replay has met nothing that may have cost a flushed version.
+func (h *history) isComplete() bool {
+	_, first := h.s.o.FS.Stat(h.s.path(logName(0)))
+	_, second := h.s.o.FS.Stat(h.s.path(logName(1)))
+	return first == nil && second == nil && h.rep.BadHeaders+h.rep.Dropped == 0
 }
 
 // restartLog saves the log's versions in a new file of the catalog, and begins a new log.

@@ -91,7 +91,7 @@ func (g *generation) deferred() (c change) {
 }
 
 // readLog returns the generations since the last checkpoint: one, or two if the next checkpoint was interrupted. It
-// fails if entries are missing that had been flushed.
+// fails if entries are missing that had been flushed. A rebuild could not tell that, so it also forgets the tenure.
 func (s *Store) readLog() ([]generation, error) {
 	number := s.checkpoints.last.Log
 	first, err1 := s.readGeneration(number)
@@ -105,11 +105,11 @@ func (s *Store) readLog() ([]generation, error) {
 	}
 	switch {
 	case !first.Found || first.Lost > 0 || first.Pages < second.follows || short(number, first):
-		return nil, fmt.Errorf("file %s is damaged", logName(number))
+		return nil, errors.Join(fmt.Errorf("file %s is damaged", logName(number)), s.forgetTenure())
 	case second.Lost > 0 || short(number+1, second):
-		return nil, fmt.Errorf("file %s is damaged", logName(number+1))
+		return nil, errors.Join(fmt.Errorf("file %s is damaged", logName(number+1)), s.forgetTenure())
 	case !s.recovery.Clean && (second.endUnknown || first.endUnknown && second.Pages == 0):
-		return nil, errors.New("the end of the log is in a bad sector")
+		return nil, errors.Join(errors.New("the end of the log is in a bad sector"), s.forgetTenure())
 	case second.Found:
 		return []generation{first, second}, nil
 	}

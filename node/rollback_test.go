@@ -94,6 +94,9 @@ func TestStoresForgetAWrite(t *testing.T) {
 			putBack()
 			return os.Remove(dir + "/" + tenure.FileName)
 		},
+		"logs that were cut": func(dir string, _ func()) error {
+			return errors.Join(os.Truncate(dir+"/log/0", 0), os.Truncate(dir+"/log/1", 0))
+		},
 		"new indexes without a catalog": func(dir string, _ func()) error {
 			return errors.Join(os.RemoveAll(dir+"/index"), os.RemoveAll(dir+"/catalog"), os.RemoveAll(dir+"/log"))
 		},

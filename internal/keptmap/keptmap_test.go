@@ -35,6 +35,16 @@ func TestWhoContradictsARecovery(t *testing.T) {
 	}
 }
 
+func TestACorrectionCountsAllRecoveries(t *testing.T) {
+	own := at(57, 'b')
+	for i := range rfs.Epoch(3) {
+		own = at((i+1)*70000, 'b', Choose([]Known{own}).Gaps...)
+	}
+	if next := Choose([]Known{own, at(63, 'c')}); len(next.Gaps) != 1 || Recoveries(next.Gaps) != 4 {
+		t.Errorf("four recoveries have left %+v", next.Gaps)
+	}
+}
+
 func TestASecondRecoveryUndoesNoMoves(t *testing.T) {
 	gaps, unheard := Choose([]Known{at(57, 'b')}).Gaps, at(63, 'c')
 	for now, want := range map[byte]byte{'b': 'c', 'd': 'd'} {

@@ -94,7 +94,10 @@ func Choose(all []Known) Known {
 	var corrected []string
 	for _, k := range slices.SortedFunc(slices.Values(all), byEpoch) {
 		if i := k.contradicts(newest.Gaps); i >= 0 && slices.Index(newest.Gaps[i].Members, members) == 0 {
-			from, gaps, corrected = k.Map, newest.Gaps[:i], newest.Gaps[i].Members
+			from, gaps, corrected = k.Map, newest.Gaps[:i], nil
+			for _, g := range newest.Gaps[i:] { // so that Recoveries never falls
+				corrected = append(corrected, g.Members...)
+			}
 		}
 	}
 	gap := Gap{ID: rfs.NewUUID(), After: from.Epoch, Members: append([]string{digest(from)}, corrected...)}

@@ -158,7 +158,7 @@ func TestPositions(t *testing.T) {
 		"put back, and it has gone on": {Position{1, 6, began + 1}, true},
 		"put back before a recovery":   {Position{2, 6, 5}, true},
 	} {
-		if now.Lacks(x.heard, began) != x.lacks || (Position{}).Lacks(x.heard, began) {
+		if now.Lacks(x.heard, began) != x.lacks {
 			t.Errorf("%s: want %v", name, x.lacks)
 		}
 	}

@@ -5,7 +5,7 @@ package tenure
 // objects again, and impose an old map. So each Verdict carries the service's Position, and each Proof the last one
 // that the target has heard.
 
-// A Position is a point in the history of the metadata service. It is zero before cluster version 9.
+// A Position is a point in the history of the metadata service. Verdicts have one from cluster version 9 on.
 type Position struct {
 	Recoveries int    `json:"recoveries,omitzero"` // how often an admin has continued from an older state
 	Leader     uint32 `json:"leader,omitzero"`     // drawn for each leadership, since an old store repeats Raft's terms
@@ -16,8 +16,6 @@ type Position struct {
 // leadership began.
 func (p Position) Lacks(heard Position, began uint64) bool {
 	switch {
-	case p == Position{}:
-		return false
 	case heard.Recoveries != p.Recoveries:
 		return heard.Recoveries > p.Recoveries
 	case heard.Leader != p.Leader:

@@ -51,12 +51,11 @@ func (ts *Targets) proofsOf(h *metapb.Heartbeat) ([]*tenure.Proof, error) {
 		if err != nil {
 			return nil, fmt.Errorf("proof of target %v: %w", attr.UUIDFrom(r.GetTarget()), err)
 		}
-		if err := ts.rollbacks.check(&p); err != nil {
+		if err := ts.rollbacks.check(attr.UUIDFrom(r.GetTarget()), &p); err != nil {
 			return nil, err
 		}
 		proofs[i] = &p
 	}
-	ts.rollbacks.awaited.Store(false)
 	return proofs, nil
 }
 
