@@ -158,11 +158,12 @@ func (w *crew) clone(ctx context.Context, m *seat, from, to *volume) error {
 	if err != nil {
 		return err
 	}
-	for off, n := int64(0), int64(0); off < a.Size && err == nil; off += n {
+	for off := int64(0); off < a.Size && err == nil; {
+		var n int64
 		if n, err = src.CloneRange(ctx, off, dst, off, a.Size-off); errors.Is(err, rfs.ErrUnsupported) {
 			n, err = src.CopyRange(ctx, off, dst, off, a.Size-off)
 		}
-		if err == nil && n == 0 {
+		if off += n; err == nil && n == 0 {
 			err = w.h.losses.note(checkLength(a.Inode, int(off), int(a.Size), nil))
 		}
 	}
