@@ -70,6 +70,10 @@ var accidents = []mishap{
 		for _, d := range []*daemon{d, h.frail()} {
 			h.jumps.Store(d.name, oneOf(rng, 0, -2*time.Hour, 2*time.Hour, 365*24*time.Hour))
 		}
+		if rng.IntN(2) == 0 { // it boots with that clock
+			h.stop(d)
+			h.start(d)
+		}
 	}},
 	{"disk dies", func(h *hunt, d *daemon, rng *rand.Rand) {
 		if len(h.dead) <= int(h.scheme.M) && h.spoiled == nil {

@@ -211,6 +211,9 @@ func (h *hunt) volumes() []*volume {
 	return slices.Concat(h.archive.files, []*volume{h.archive.trashed}, w.shelf.fresh, w.shelf.replaced, w.clones)
 }
 
+// slowWrite is too long for a write to a healed cluster. Such a write has waited until a target was set aside.
+const slowWrite = 10 * time.Second
+
 // audit reads all files with a new client, and makes one more, since the cluster must take writes again.
 func (h *hunt) audit() (errs []error) {
 	ctx, cancel := context.WithTimeout(h.ctx, 5*longestCall)
@@ -223,7 +226,11 @@ func (h *hunt) audit() (errs []error) {
 	for _, v := range h.volumes() {
 		errs = append(errs, v.check(ctx, m.FS))
 	}
+	began := time.Now()
 	ino, err := putFile(ctx, m.FS, rfs.RootInode, h.newName("last"), contentOf("last", slots*stripeSize), 0)
+	if took := time.Since(began); took > slowWrite && h.spoiled == nil {
+		errs = append(errs, fmt.Errorf("a write to the healed cluster takes %v", took))
+	}
 	errs = append(errs, err, syncFile(ctx, m.FS, ino), h.leave(m))
 	return slices.DeleteFunc(errs, func(err error) bool { return err == nil })
 }
