@@ -117,6 +117,16 @@ func testMappingAsBuffer(t *testing.T, a, b string) {
 		}
 		s.m[apart], s.want[apart] = 7, 7
 	}, func(t *testing.T, s *scene) { ends["msync"](t, s); ends["load"](t, s) })
+	// A page that was dropped would be read again by the loads, and hide the bytes that arrive after them.
+	run("nothing drops the pages of a node that is alone", func(t *testing.T, s *scene) {
+		check(t, unix.Msync(s.m, unix.MS_SYNC))
+		check(t, errors.Join(unix.Fsync(s.fd), unix.Fchmod(s.fd, 0o640), unix.Fstat(s.fd, &unix.Stat_t{})))
+		check(t, errors.Join(unix.Flock(s.fd, unix.LOCK_EX), unix.Flock(s.fd, unix.LOCK_UN)))
+		readInSteps(t, open(t, s.here, unix.O_RDONLY), 0, 1, 1)
+		if old := random(1, size); !bytes.Equal(s.m, old) {
+			t.Errorf("during the call, the mapping differs at %d", differ(s.m, old))
+		}
+	}, ends["load"])
 	run("no further call", drops["another client"], func(t *testing.T, s *scene) {
 		eventually(t, "the other client has the bytes", func() bool { return same(s.there, s.want, "") == nil })
 	})

@@ -41,18 +41,22 @@ func (c *caller) isSameFile(i, k int) bool {
 	return unix.Fstat(c.fd(i), &a) == nil && unix.Fstat(c.fd(k), &b) == nil && a.Ino == b.Ino
 }
 
-// addMerge adds a merge step. Each program merges into its own third of the file.
+// addMerge adds a merge step. Each program merges into its own third of the common file, or into a file of its own.
 func (g *generator) addMerge() {
 	const third, most = canvas / 3, 100 << 10
 	how, off, n := pick(g, "mount", "disk"), int(g.who[0]-'a')*third+g.IntN(third-most), g.IntN(most)
 	if how == "disk" {
 		off, n = off&^4095, n&^4095
 	}
-	g.add("merge", "merged", how, off, n, g.next())
+	if g.oneIn(3) {
+		g.add("mergealone", "merged-"+g.who, how, off, n, g.next())
+	} else {
+		g.add("merge", "merged", how, off, n, g.next())
+	}
 }
 
 // merge reads an input straight into a part of a mapped file, and checks that the mapping and the file have its bytes.
-// It calls msync only if the mapping lacks them, because the file must get them without.
+// Only where other nodes have had the pages dropped may the mapping need msync. The file must get the bytes without.
 func (c *caller) merge() error {
 	off, want := c.num(2), data(c.num(3), c.num(4))
 	dir := "."
@@ -78,7 +82,7 @@ func (c *caller) merge() error {
 		part, stored := m[off:][:len(want)], make([]byte, len(want))
 		_, err = c.readAt(int(in.Fd()), part, 0)
 		inMapping := bytes.Equal(part, want)
-		if err == nil && !inMapping { // the kernel may have read a page again during the call (docs/user/coherence.md)
+		if err == nil && !inMapping && c.Call != "mergealone" { // the kernel may have read a page again during the call (docs/user/coherence.md)
 			err = unix.Msync(m, unix.MS_SYNC)
 			inMapping = bytes.Equal(part, want)
 		}

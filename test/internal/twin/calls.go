@@ -116,16 +116,17 @@ var calls = map[string]call{
 	"signals":   {"n", (*caller).signals}, // COUNT
 
 	// These are for programs that run together, and check what they read themselves (together.go).
-	"log":     {"pnn", (*caller).log}, // PATH LENGTH SEED
-	"tail":    {"p", (*caller).tail},
-	"publish": {"pnn", (*caller).publish}, // PATH LENGTH SEED
-	"fetch":   {"p", (*caller).fetch},
-	"paint":   {"psnnn", (*caller).paint}, // PATH write|map OFFSET LENGTH COLOUR
-	"view":    {"pnn", (*caller).view},    // PATH OFFSET LENGTH
-	"merge":   {"psnnn", (*caller).merge}, // PATH mount|disk OFFSET LENGTH SEED
-	"count":   {"ps", (*caller).count},    // PATH flock|fcntl
-	"claim":   {"p", (*caller).claim},
-	"crowd":   {"pnn", (*caller).crowd}, // DIRECTORY SEED FIRST
+	"log":        {"pnn", (*caller).log}, // PATH LENGTH SEED
+	"tail":       {"p", (*caller).tail},
+	"publish":    {"pnn", (*caller).publish}, // PATH LENGTH SEED
+	"fetch":      {"p", (*caller).fetch},
+	"paint":      {"psnnn", (*caller).paint}, // PATH write|map OFFSET LENGTH COLOUR
+	"view":       {"pnn", (*caller).view},    // PATH OFFSET LENGTH
+	"merge":      {"psnnn", (*caller).merge}, // PATH mount|disk OFFSET LENGTH SEED
+	"mergealone": {"psnnn", (*caller).merge}, // the same, in a file that no other program uses
+	"count":      {"ps", (*caller).count},    // PATH flock|fcntl
+	"claim":      {"p", (*caller).claim},
+	"crowd":      {"pnn", (*caller).crowd}, // DIRECTORY SEED FIRST
 
 	// These go to a gateway (s3.go). A program takes them only on the twin (objects.go).
 	"s3put":     {"pnn", (*caller).putObject}, // KEY LENGTH SEED

@@ -21,7 +21,7 @@ import (
 //	log, tail        a file of records, which each say what bytes they have
 //	publish, fetch   a file of one record, which is replaced by rename and has its head as an attribute; s3publish and s3fetch use it as an object
 //	paint, view      a file whose bytes each say their offset, and who wrote them
-//	merge            a mapped file, into whose parts the programs read their inputs (buffers.go)
+//	merge            a mapped file, into whose parts the programs read their inputs (buffers.go); mergealone has one for each
 //	count            a number that grows under a lock
 //	claim            a file that only one program can make, also by s3create
 //	crowd            a directory in which all make and remove many files (crowd.go)
@@ -109,7 +109,9 @@ type outcome struct {
 }
 
 func (r *run) together(steps []Step) error {
-	steps = slices.DeleteFunc(slices.Clone(steps), func(s Step) bool { return isOfS3(s) && !r.site.hasS3 })
+	steps = slices.DeleteFunc(slices.Clone(steps), func(s Step) bool {
+		return isOfS3(s) && !r.site.hasS3 || s.Call == "mergealone" && r.site.Upgrades // an upgrade may drop pages
+	})
 	if err := r.prepareTogether(steps); err != nil {
 		return err
 	}
@@ -184,7 +186,7 @@ func (r *run) prepareTogether(steps []Step) error {
 			if err := os.MkdirAll(filepath.Join(dir, s.Args[0]), 0o777); err != nil {
 				return err
 			}
-		case "paint", "view", "merge":
+		case "paint", "view", "merge", "mergealone":
 			if first[s.Args[0]] == nil {
 				first[s.Args[0]] = painted(0, canvas, 0)
 			}
