@@ -140,8 +140,8 @@ type pageTrials struct {
 
 // The bucket holds trialBurst bytes and refills at trialRate bytes a second, which costs about 2% of a processor. A
 // file of up to trialBytes may overdraw it. So one large file gets its trial, but not every checkpoint that a node's
-// ranks open at once.
-const trialBytes, trialBurst, trialRate = 80 << 20, 24 << 20, 32 << 20
+// ranks open at once. From 128 MiB on, a file must keep its single copy (`rfs-bench mount` streams such files).
+const trialBytes, trialBurst, trialRate = 120 << 20, 24 << 20, 32 << 20
 
 // A trial records what pageTrials has charged one handle.
 type trial struct {

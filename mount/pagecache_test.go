@@ -46,6 +46,7 @@ func TestWhichReadsUseThePageCache(t *testing.T) {
 		first, second bool // handle
 	}{
 		"middle":      {"", 8 << 20, 0, 16, true, true},
+		"database":    {"", 100_000_000, 0, 8 << 10, true, true},
 		"none":        {"cache=none", 8 << 20, 0, 16, false, false},
 		"direct":      {"", 8 << 20, unix.O_DIRECT, 16, false, false},
 		"large-steps": {"", 1 << 30, 0, 16, false, true},
@@ -70,7 +71,7 @@ func TestWhichReadsUseThePageCache(t *testing.T) {
 
 func TestALargeInputUsesThePageCache(t *testing.T) {
 	a, _ := two(t)
-	const size = 81 << 20
+	const size = 121 << 20
 	for name, before := range map[string]func(path string){
 		"/rank":  func(path string) { check(t, exec.CommandContext(t.Context(), "head", "-c1", path).Run()) },
 		"/epoch": func(path string) { readInSteps(t, open(t, path, unix.O_RDONLY), 0, size, 1<<20) },
