@@ -222,7 +222,7 @@ func (ps *pages) checkLast(last pageSpan, off int64, data []byte) (isOld bool) {
 func (ps *pages) avoidLocked(w *bufferedWrite, answered <-chan struct{}) {
 	dropped := ps.startDropOf(w.last)
 	pause.Until(context.Background(), lockedDrop, dropped)
-	if _, moved := ps.buffered.moved(w); !moved && !isClosed(dropped) && !isClosed(answered) {
+	if _, moved := ps.buffered.moved(w); !moved && !pause.IsOver(dropped) && !pause.IsOver(answered) {
 		defer ps.upgrades.enter(&w.last)()
 		<-answered
 	}

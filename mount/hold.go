@@ -10,6 +10,8 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
+
+	"rfs/internal/base/pause"
 )
 
 // A hold sets the kernel's requests aside, for a successor to answer (handover.go). It cannot stop them all at once,
@@ -166,7 +168,7 @@ func (d *device) replay(requests [][]byte) {
 	var forgets [][]byte // they never wait, and may be many
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if isClosed(d.ended) {
+	if pause.IsOver(d.ended) {
 		return
 	}
 	for _, r := range requests {

@@ -98,7 +98,7 @@ func (fs *fileSystem) openKernelSize(ctx context.Context, f *file) *kernelSize {
 	k := &kernelSize{fs: fs, f: f, own: &ownFile{ino: f.Inode(), size: f.Size(), flags: unix.O_PATH, opened: make(chan struct{})}}
 	fs.relieve()
 	go o.open(k.own)
-	if pause.Until(ctx, maxShrinkTime, k.own.opened); !isClosed(k.own.opened) || k.own.err != nil {
+	if pause.Until(ctx, maxShrinkTime, k.own.opened); !pause.IsOver(k.own.opened) || k.own.err != nil {
 		k.close()
 		return nil
 	}

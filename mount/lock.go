@@ -224,7 +224,7 @@ func (fs *fileSystem) setLock(op string, cancel <-chan struct{}, in *fuse.LkIn, 
 		fs.hold.beginWait(c)
 	}
 	err = f.Lock(c, spec, wait)
-	if wait && fs.hold.endWait(c) && err != nil && !isClosed(cancel) {
+	if wait && fs.hold.endWait(c) && err != nil && !pause.IsOver(cancel) {
 		return postponed
 	}
 	if errors.Is(err, rfs.ErrWouldBlock) && fs.closing.await(c, closing) {

@@ -78,7 +78,7 @@ func (k *kernelSize) catchUp(ctx context.Context, access [3]uint32, in *fuse.Get
 // awaitLocked waits for setLocked. It gives up after 1 s, or earlier if something other than a write has the lock.
 func (k *kernelSize) awaitLocked(ctx context.Context) (heldByOther bool) {
 	done, began := k.setLocked(), time.Now()
-	for used := began; !isClosed(done) && ctx.Err() == nil && time.Since(began) < maxShrinkTime; {
+	for used := began; !pause.IsOver(done) && ctx.Err() == nil && time.Since(began) < maxShrinkTime; {
 		if k.fs.pages.buffered.isBusy(k.own.ino) {
 			used = time.Now()
 		} else if time.Since(used) > lockedDrop {
@@ -92,7 +92,7 @@ func (k *kernelSize) awaitLocked(ctx context.Context) (heldByOther bool) {
 // setLocked has the kernel send a SETATTR that changes nothing, unless one is under way. It closes the channel when the
 // kernel has applied the reply.
 func (k *kernelSize) setLocked() <-chan struct{} {
-	if k.setting == nil || isClosed(k.setting) {
+	if k.setting == nil || pause.IsOver(k.setting) {
 		k.setting = k.start(k.answerLocked, func(fd int) error { return unix.Fchownat(fd, "", -1, -1, unix.AT_EMPTY_PATH) })
 	}
 	return k.setting

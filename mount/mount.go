@@ -270,7 +270,7 @@ func (s *Server) Unmount(ctx context.Context) error {
 func (s *Server) detach() error {
 	err := unmount(s.point)
 	// Files that were just closed are still being released. Retry for up to 75 ms.
-	for try := 1; errors.Is(err, unix.EBUSY) && try < 6 && !isClosed(s.ended); try++ {
+	for try := 1; errors.Is(err, unix.EBUSY) && try < 6 && !pause.IsOver(s.ended); try++ {
 		time.Sleep(time.Duration(try) * 5 * time.Millisecond)
 		err = unmount(s.point)
 	}
@@ -279,7 +279,7 @@ func (s *Server) detach() error {
 			"point", s.point, "users", fmt.Sprint(usersOf(s.point)))
 		err = detach(s.point)
 	}
-	if err == nil || isClosed(s.ended) || errors.Is(err, unix.EINVAL) { // EINVAL: somebody else unmounted it
+	if err == nil || pause.IsOver(s.ended) || errors.Is(err, unix.EINVAL) { // EINVAL: somebody else unmounted it
 		return nil
 	}
 	return fmt.Errorf("unmount %s: %w; try `umount -l %s` as root", s.point, err, quote(s.point))

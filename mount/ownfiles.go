@@ -116,7 +116,7 @@ func (o *ownFiles) openFor(ctx context.Context, f *file, patience time.Duration)
 	}
 	own.users[f] = struct{}{}
 	o.mu.Unlock()
-	if !isClosed(own.opened) {
+	if !pause.IsOver(own.opened) {
 		pause.Until(ctx, patience-time.Since(own.began), own.opened)
 	}
 	return own
@@ -196,7 +196,7 @@ func (o *ownFiles) retrieveCached(ino rfs.InodeID, off int64, n int, to *pinned.
 	o.mu.Lock()
 	own := o.files[ino]
 	o.mu.Unlock()
-	if own == nil || !isClosed(own.opened) {
+	if own == nil || !pause.IsOver(own.opened) {
 		return 0, fmt.Errorf("open file %v in %s: %w", ino, o.point, os.ErrDeadlineExceeded)
 	} else if own.err != nil {
 		return 0, own.err
@@ -229,7 +229,7 @@ func (o *ownFiles) splice(own *ownFile, off int64, n int, to *pinned.Pipe, wait 
 		defer close(done)
 		got, err = own.spliceTo(via, off, n)
 	}()
-	if pause.Until(context.Background(), wait, done); !isClosed(done) {
+	if pause.Until(context.Background(), wait, done); !pause.IsOver(done) {
 		go func() { <-done; via.Close() }()
 		return 0, fmt.Errorf("splice pages of %v: %w", own.ino, os.ErrDeadlineExceeded)
 	}

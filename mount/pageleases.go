@@ -84,7 +84,7 @@ func (fs *fileSystem) checksStores(ctx context.Context, f *file) bool {
 	}
 	fs.relieve()
 	own := o.openFor(ctx, f, recallWait/2)
-	if !isClosed(own.opened) || own.err != nil {
+	if !pause.IsOver(own.opened) || own.err != nil {
 		return false
 	}
 	own.checking.Do(func() { go fs.checkStores(own) })
@@ -152,7 +152,7 @@ func (ps *pages) keepLeased(g *givenPages) (gone bool) {
 		return false
 	}
 	ps.tails.end(g.last)
-	if g.last = (tail{}); !g.saves && !isClosed(g.ended) {
+	if g.last = (tail{}); !g.saves && !pause.IsOver(g.ended) {
 		ps.forget(g.ino, g.off, g.was)
 		g.was = nil
 	}

@@ -271,7 +271,7 @@ const (
 // lease are written whole, so a late write-back would overwrite the other client's bytes.
 func (ps *pages) recall(ino rfs.InodeID) {
 	dropped := ps.startDropWith(ino, recallLull)
-	for wait := recallWait; wait > 0 && !isClosed(dropped); {
+	for wait := recallWait; wait > 0 && !pause.IsOver(dropped); {
 		pause.Until(context.Background(), wait, dropped)
 		ps.mu.Lock()
 		wait = time.Until(ps.moved[ino].Add(recallStall))

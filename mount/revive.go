@@ -230,7 +230,7 @@ func (s *Server) succeed(ctx context.Context, x *handover.Client, dead []*journa
 	for _, d := range dead {
 		fs.records.Sessions.Remove(d)
 	}
-	if isClosed(dropped) && (fs.pages.copies == nil || !slices.ContainsFunc(fs.hold.requests(), truncates)) {
+	if pause.IsOver(dropped) && (fs.pages.copies == nil || !slices.ContainsFunc(fs.hold.requests(), truncates)) {
 		fs.records.oldPages.Clear()
 		return nil
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"rfs"
+	"rfs/internal/base/pause"
 	"rfs/internal/handover"
 	"rfs/mount/internal/journal"
 )
@@ -23,7 +24,7 @@ type inheritance struct {
 
 // hasNoPages reports whether a recall has nothing to drop. i is nil for a new mount.
 func (i *inheritance) hasNoPages(ino rfs.InodeID) bool {
-	return i != nil && !isClosed(i.serves) && i.dropped[ino]
+	return i != nil && !pause.IsOver(i.serves) && i.dropped[ino]
 }
 
 // TakeOver is Mount for a mount whose process calls HandOver at the other end of conn. cfg must describe that mount.

@@ -43,7 +43,7 @@ func (u *upgrades) await(ctx context.Context, f *file, off int64, n int) error {
 
 // awaitDrop holds a READ of n bytes until a recall has dropped all other pages.
 func (u *upgrades) awaitDrop(ctx context.Context, ino rfs.InodeID, off int64, n int, dropped <-chan struct{}) {
-	if !isClosed(dropped) {
+	if !pause.IsOver(dropped) {
 		defer u.enter(&pageSpan{ino, off, int64(n)})()
 		_ = pause.Await(ctx, dropped) // the read fails for the same reason
 	}

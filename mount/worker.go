@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs/internal/base/invariants"
+	"rfs/internal/base/pause"
 	"rfs/mount/internal/journal"
 )
 
@@ -68,7 +69,7 @@ func (d *device) relieve() {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !isClosed(d.ended) {
+	if !pause.IsOver(d.ended) {
 		d.workers.Go(d.work)
 	}
 }
@@ -136,15 +137,6 @@ func (d *device) watch() {
 			d.watch()
 		}
 	})
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
 }
 
 // A worker serves one request at a time, and holds the buffers for it.

@@ -14,6 +14,7 @@ import (
 
 	"rfs"
 	"rfs/internal/base/fair"
+	"rfs/internal/base/pause"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -299,7 +300,7 @@ func testQueuedExtentsAwaitTheFence(t *testing.T) {
 	r.executeOwn(ctx, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: end}})
 	r.gates.queries.Leave(stormKey, all)
 	time.Sleep(100 * time.Millisecond)
-	if isClosed(answered) {
+	if pause.IsOver(answered) {
 		t.Error("the extents came while the targets still took the dead session's writes")
 	}
 	c.fence(cl, metatest.Must[*placement.Map](t)(cl.Map(ctx, 1)))

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/base/pause"
 	"rfs/internal/grant"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
@@ -172,7 +173,7 @@ func (ls *leases) stopRenewing(ids []uint32) {
 
 // isGone reports whether the session's process has hung up, and has not come back.
 func (c *contact) isGone(now time.Time) bool {
-	if !isClosed(c.hangup) {
+	if !pause.IsOver(c.hangup) {
 		return false
 	}
 	if c.hungUp.IsZero() {

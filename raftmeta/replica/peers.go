@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
+	"rfs/internal/base/pause"
 	"rfs/internal/grant"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/grouppb"
@@ -56,7 +57,7 @@ func (l *lead) afterIntents(ctx context.Context, execute func() *metapb.Response
 			return rep
 		}
 		done := l.peers.Finished(rep.GetAwaits())
-		if !l.await(ctx, func() (<-chan struct{}, bool) { return done, isClosed(done) }) {
+		if !l.await(ctx, func() (<-chan struct{}, bool) { return done, pause.IsOver(done) }) {
 			return l.pending()
 		}
 	}
@@ -69,7 +70,7 @@ func (l *lead) afterRemoval(ctx context.Context, op *metapb.Getattr) bool {
 		return true
 	}
 	done := l.peers.Finished(id)
-	return l.await(ctx, func() (<-chan struct{}, bool) { return done, isClosed(done) })
+	return l.await(ctx, func() (<-chan struct{}, bool) { return done, pause.IsOver(done) })
 }
 
 // awaitHeirs holds the answer to a command back until the directories in other groups have the settings that it has

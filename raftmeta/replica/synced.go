@@ -47,7 +47,7 @@ func (l *lead) slotSynced(ctx context.Context, op *metapb.SlotSynced) *metapb.Re
 	if first {
 		l.proposeSynced(l.r.st.Map(), b)
 	}
-	if !l.await(ctx, func() (<-chan struct{}, bool) { return b.done, isClosed(b.done) }) {
+	if !l.await(ctx, func() (<-chan struct{}, bool) { return b.done, pause.IsOver(b.done) }) {
 		return l.pendingOrCancelled(ctx)
 	}
 	return proto.CloneOf(b.answer)

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"rfs/internal/base/pause"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -55,16 +56,7 @@ func (l *lead) pendingOrCancelled(ctx context.Context) *metapb.Response {
 	return l.pending()
 }
 
-func (l *lead) ended() bool { return isClosed(l.done) }
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
+func (l *lead) ended() bool { return pause.IsOver(l.done) }
 
 // watch wakes the requests that wait for a change of K.
 type watch[K comparable] struct {

@@ -219,7 +219,7 @@ func (p *process) listen() {
 
 // serve returns when the mount has ended, or no longer needs this process.
 func (p *process) serve(ctx context.Context) error {
-	for ctx.Err() == nil && !isClosed(p.m.Done()) {
+	for ctx.Err() == nil && !pause.IsOver(p.m.Done()) {
 		select {
 		case <-ctx.Done():
 		case <-p.m.Done():

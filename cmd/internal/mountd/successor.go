@@ -53,7 +53,7 @@ func (p *process) upgrade(ctx context.Context, o order) bool {
 	a, err := p.passTo(asked, to)
 	if err != nil {
 		reason, _, _ := strings.Cut(err.Error(), "\n") // each open file may have failed
-		if reason = "the old process goes on serving: " + reason; ctx.Err() != nil || isClosed(p.m.Done()) {
+		if reason = "the old process goes on serving: " + reason; ctx.Err() != nil || pause.IsOver(p.m.Done()) {
 			reason = "the mount is ending"
 		}
 		a.Error = fmt.Sprintf("upgrade %s: %s", p.m.Point(), reason)
@@ -82,7 +82,7 @@ func (p *process) passTo(ctx context.Context, to handover.Upgrade) (none handove
 	} else {
 		p.dismiss(s)
 	}
-	if errors.Is(err, handover.ErrGone) && isClosed(s.exited) {
+	if errors.Is(err, handover.ErrGone) && pause.IsOver(s.exited) {
 		return none, fmt.Errorf("%s has ended (%v): see the mount's log", to.Program, s.cmd.ProcessState)
 	} else if err != nil {
 		return none, err
@@ -182,14 +182,5 @@ func (p *process) dismiss(s *successor) {
 	defer cancel()
 	if err := p.fs.Cluster.Meta.EndSuccessor(ctx, s.joined.Session, s.joined.Nonce); err != nil {
 		p.log.Warn("the session of the new process stays until its lease is over", "err", err)
-	}
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
 	}
 }

@@ -28,6 +28,16 @@ func Await(ctx context.Context, done <-chan struct{}) error {
 	}
 }
 
+// IsOver reports whether done is closed, without waiting.
+func IsOver(done <-chan struct{}) bool {
+	select {
+	case <-done:
+		return true
+	default:
+		return false
+	}
+}
+
 // Unlocked is like Await, but releases mu while it waits. If ctx has ended, it returns the cause even if done is
 // ready, so that a loop around it terminates.
 func Unlocked(ctx context.Context, mu sync.Locker, done <-chan struct{}) error {
