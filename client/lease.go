@@ -32,7 +32,8 @@ const idleCheck = 25 * time.Millisecond
 //
 // Invariants:
 //   - When the lease is lowered, the read-ahead and the version in the disk cache end in the same step.
-//   - An idle file is given up only if no use is under way, and the targets and the service have all its changes.
+//   - An idle file is given up only if no use or recall is under way, and the targets and the service have all its
+//     changes.
 //   - The file is in sharedFiles at most once.
 type fileLease struct {
 	*fileState
@@ -116,11 +117,15 @@ func (fs *FS) recall(r attr.Recall) {
 		fs.counts.Recalls.Inc()
 	}
 	ino.buffers.Recalled(lost)
+	ino.grants.BeginRequest() // a file that was given up would let the other client write while old pages remain
 	ino.mu.Unlock()
 	if dropPages != nil {
 		(*dropPages)(r.Inode)
 	}
 	close(dropped)
+	ino.mu.Lock()
+	ino.grants.EndRequest(0, time.Now())
+	ino.mu.Unlock()
 	// The client flushes even if it had lost the lease before. A new leader repeats the recall, and takes the answer
 	// to mean that all bytes are written.
 	ino.flushForRecall()

@@ -2,8 +2,10 @@ package client_test
 
 import (
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"rfs"
 	"rfs/client"
@@ -55,6 +57,38 @@ func readDuringDrop(t *testing.T, shared bool) {
 		}
 		if err := errors.Join(<-read, w.Close(ctx), f.Close(ctx)); err != nil || p[0] != 7 {
 			t.Errorf("read %v: %v", p, err)
+		}
+	})
+}
+
+// A kernel takes seconds to drop the pages of a large file, which meanwhile looks idle.
+func TestAWriterWaitsForASlowDrop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, ctx := newCluster(t), t.Context()
+		a, b := newClient(t, d), newClient(t, d)
+		f := createFile(t, b, "/f")
+		writeAt(t, f, []byte{7}, 0)
+		if err := f.Close(ctx); err != nil {
+			t.Fatal(err)
+		}
+		r, err := a.Open(ctx, f.Inode(), client.OpenRead)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var dropped atomic.Bool
+		a.OnRecall(func(rfs.InodeID) {
+			time.Sleep(time.Minute)
+			dropped.Store(true)
+		})
+		w, err := b.Open(ctx, f.Inode(), client.OpenWrite)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if writeAt(t, w, []byte{8}, 0); !dropped.Load() {
+			t.Error("the write has returned while the reader's kernel has old pages")
+		}
+		if err := errors.Join(w.Close(ctx), r.Close(ctx)); err != nil {
+			t.Error(err)
 		}
 	})
 }
