@@ -88,7 +88,7 @@
 //	pagecache.go advice.go           which handles and reads use it
 //	kept.go lapse.go                 whether pages are still valid at an open, or after the lease has expired
 //	pages.go upgrades.go copies.go   dropping and writing back the pages of shared files
-//	pageleases.go                    how long these pages stay
+//	pageleases.go recall.go          how long these pages stay; dropping all pages for another client
 //	buffered.go                      writes through the page cache: with cache=page, and before Linux 6.6
 //	bypass.go                        changes that go past it, beside stores into a mapping
 //	sizes.go tails.go lastpages.go   the kernel's file size when a file grows

@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
-	"rfs/internal/base/pause"
 )
 
 // pages keeps the kernel's page cache coherent for files that other clients may change. Even with direct I/O the
@@ -238,55 +237,6 @@ func (ps *pages) dropAll(ino rfs.InodeID, off, n int64) {
 	for failed := uint64(math.MaxUint64); failed != ps.failed.Load(); {
 		failed = ps.failed.Load()
 		ps.drop(uint64(ino), off, n)
-	}
-}
-
-// startDrop drops all pages of a file in the background. It closes the returned channel when it is done.
-func (ps *pages) startDrop(ino rfs.InodeID) <-chan struct{} { return ps.startDropWith(ino, 0) }
-
-// startDropWith is like startDrop, but afterwards waits until no WRITE has arrived for the duration lull. It also
-// awaits pending WRITEs before the drop, so that their pages can still be retrieved.
-func (ps *pages) startDropWith(ino rfs.InodeID, lull time.Duration) <-chan struct{} {
-	dropped := make(chan struct{})
-	ps.add(ps.whole, ino, 1)
-	go func() {
-		defer close(dropped)
-		defer ps.noteMove(ino)
-		ps.copies.settle(ino, 0)
-		ps.upgrades.dropAround(pageSpan{ino: ino}, ps.dropAll)
-		ps.copies.settle(ino, lull)
-		ps.add(ps.whole, ino, -1)
-	}()
-	return dropped
-}
-
-// A recall cannot wait for a drop for ever, because the drop may depend on a request that is waiting for the recall.
-// It gives up after recallWait if the kernel writes no pages, and otherwise recallStall after the last write.
-const (
-	recallWait  = time.Second
-	recallStall = 10 * time.Second
-)
-
-// recall writes back and drops a file's pages before another client uses the file. Pages that were read under the
-// lease are written whole, so a late write-back would overwrite the other client's bytes.
-func (ps *pages) recall(ino rfs.InodeID) {
-	dropped := ps.startDropWith(ino, recallLull)
-	for wait := recallWait; wait > 0 && !pause.IsOver(dropped); {
-		pause.Until(context.Background(), wait, dropped)
-		ps.mu.Lock()
-		wait = time.Until(ps.moved[ino].Add(recallStall))
-		ps.mu.Unlock()
-	}
-}
-
-// noteMove notes that the drops of a whole file make progress, or have ended.
-func (ps *pages) noteMove(ino rfs.InodeID) {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	if ps.whole[ino] > 0 {
-		ps.moved[ino] = time.Now()
-	} else {
-		delete(ps.moved, ino)
 	}
 }
 

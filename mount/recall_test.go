@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"rfs/internal/host"
 )
 
 // A recall waits for as long as the kernel writes dirty pages, but not for a drop that is stuck.
@@ -24,4 +26,28 @@ func TestRecallWaitsForDirtyPages(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The kernel works for seconds on the clean pages of a large file, before it comes to a dirty one.
+func TestRecallWaitsForCleanPages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const steps = 10
+		ps, done := &newFileSystem(t.Context(), Config{}).pages, make(chan struct{}, steps)
+		ps.drop = func(uint64, int64, int64) {
+			for range steps {
+				var step host.Stopwatch
+				step.Run(func() {
+					for used := time.Duration(0); used < leastWork; {
+						used += step.Lap()
+					}
+				})
+				<-time.After(recallWait * 3 / 7)
+				done <- struct{}{}
+			}
+			<-t.Context().Done()
+		}
+		if ps.recall(7); len(done) != steps {
+			t.Errorf("the recall has ended after %d of %d steps", len(done), steps)
+		}
+	})
 }
