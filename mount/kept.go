@@ -24,6 +24,7 @@ type keptPages struct {
 
 type keptFile struct {
 	opens     int
+	readers   int           // those of the open handles that can read
 	session   rfs.SessionID // session of the last open
 	leased    int           // handles of that session which the client has not begun to close
 	found     uint64        // the file's version at the last open, while any handle is left; 0: not known
@@ -85,7 +86,9 @@ func (k *keptPages) open(ino rfs.InodeID, h *file, version, content uint64) bool
 		}
 	}
 	f.countUser(h, 1)
-	f.opens++
+	if f.opens++; h.access != unix.O_WRONLY {
+		f.readers++
+	}
 	f.leased++
 	f.found, f.content, f.version, f.forgotten = version, content, 0, false
 	return f.filled.Load()
@@ -123,7 +126,9 @@ func (k *keptPages) close(ino rfs.InodeID, h *file, version uint64) {
 		f.content = 0
 		f.habit.noteChange()
 	}
-	f.version = max(f.version, version)
+	if f.version = max(f.version, version); h.access != unix.O_WRONLY {
+		f.readers--
+	}
 	if f.opens--; f.opens > 0 {
 		return
 	}
@@ -157,6 +162,12 @@ func (k *keptPages) find(ino rfs.InodeID) *keptFile {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.files[ino]
+}
+
+func (k *keptPages) hasReaders(ino rfs.InodeID) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.files[ino] != nil && k.files[ino].readers > 0
 }
 
 func (k *keptPages) mayBeDirty(ino rfs.InodeID) bool {
