@@ -56,7 +56,6 @@ type fileSystem struct {
 	pages   pages
 	pins    pins
 	kept    keptPages
-	trials  pageTrials
 	sizes   sizes
 	noACL   withoutACL
 	rings   rings

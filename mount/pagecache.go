@@ -1,9 +1,7 @@
 package mount
 
 import (
-	"sync"
 	"sync/atomic"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -12,15 +10,10 @@ import (
 
 // The kernel's page cache serves short or repeated reads without a request, and holds mapped pages. A long sequential
 // read gains nothing from it, but pays for page allocation, a second copy, and eight requests per MiB. The mount must
-// choose at open, before it has seen a read. With cache=auto, an O_RDONLY handle uses the page cache in these cases,
-// unless the file is small and other clients write it:
-//
-//	the file is small, or a program          always, also with cache=none
-//	an earlier handle would have gained      it was mapped, or read in short steps (readHabit)
-//	another open handle uses it              so that the ranks of a node fetch the file once
-//	the file has up to trialBytes            if it was read here before, or else on trial (pageTrials)
-//	it has up to inputBytes                  from the second process on that opens it
-//	it fits into half the memory             once the node has read as many bytes as it has
+// choose at open, before it has seen a read. With cache=auto, an O_RDONLY handle uses the page cache unless the node
+// will probably read these bytes only once. The mount assumes that of a file with more than streamBytes, while one
+// process reads it for the first time, or if half the memory cannot hold it. A mapping or a run of short reads proves
+// it wrong (readHabit). With cache=none, only small files and programs use the page cache.
 //
 // A writable handle is direct, because the kernel does not report the first store into a mapped page that is already
 // cached. A file whose writer has died is also read directly, because its data may end before its recorded size.
@@ -35,9 +28,9 @@ import (
 // smallFile is the most that the kernel reads into its page cache with one request.
 const smallFile = 128 << 10
 
-// inputBytes is the size up to which the ranks that open a file are expected to read the same bytes. A larger file is
-// more likely a checkpoint, of which each streams its own part.
-const inputBytes = 1 << 30
+// streamBytes is the size above which the first reader of a file counts as a stream. It lies between the inputs that
+// programs scan by stdio and the checkpoints that they stream: 100 MB and 128 MiB in rfs-bench.
+const streamBytes = 120 << 20
 
 // mustCache reports whether the kernel or the options leave no choice for a new handle. A handle that appends is always
 // direct: the kernel cannot know where its bytes land, and would cut them into several requests at the end of a page.
@@ -69,14 +62,12 @@ func (fs *fileSystem) usesPageCache(c *call, f *file, flags uint32) bool {
 		return false
 	case f.kept.users.several.Load() && fs.limited.hasBandwidth(c): // a READ of pages would not wait (debts.go)
 		return false
-	case habit.wantsPages.Load() || f.kept.cached.Load() > 0:
-		return true
-	case size <= trialBytes && (habit.read.Load() > 0 || fs.trials.begin(&f.trial, size)):
+	case size <= streamBytes || habit.wantsPages.Load() || f.kept.cached.Load() > 0:
 		return true
 	case size > host.Memory()/2:
 		return false
 	}
-	return habit.read.Load() >= size || size <= inputBytes && habit.isSecond(fs.readers.of(c.pid, c.began).id)
+	return habit.read.Load() >= size || habit.isSecond(fs.readers.of(c.pid, c.began).id)
 }
 
 // A readHabit records how a file has been read so far. It lasts until the kernel forgets the inode.
@@ -126,59 +117,5 @@ func (h *readHabit) notePages(n int, direct bool) {
 func setOnce(b *atomic.Bool) {
 	if !b.Load() {
 		b.Store(true)
-	}
-}
-
-// pageTrials is a token bucket that limits the cost of trying the page cache on files that turn out to be streamed. At
-// open, a file with an unknown access pattern is charged for its bytes beyond smallFile, so the charge grows smoothly
-// with the size. A short first READ refunds everything. Otherwise the unread part is refunded at close.
-type pageTrials struct {
-	mu    sync.Mutex
-	spent int64     // bytes; guarded by mu
-	at    time.Time // when spent was last lowered
-}
-
-// The bucket holds trialBurst bytes and refills at trialRate bytes a second, which costs about 2% of a processor. A
-// file of up to trialBytes may overdraw it. So one large file gets its trial, but not every checkpoint that a node's
-// ranks open at once. From 128 MiB on, a file must keep its single copy (`rfs-bench mount` streams such files).
-const trialBytes, trialBurst, trialRate = 120 << 20, 24 << 20, 32 << 20
-
-// A trial records what pageTrials has charged one handle.
-type trial struct {
-	unread  atomic.Int64 // bytes charged but not read yet
-	started atomic.Bool
-}
-
-// begin charges the bucket for a file of the given size. It returns false if the bucket is empty.
-func (p *pageTrials) begin(t *trial, size int64) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	now := time.Now()
-	gained := int64(min(now.Sub(p.at), time.Minute).Seconds() * trialRate)
-	if p.spent, p.at = max(p.spent-gained, 0), now; p.spent >= trialBurst {
-		return false
-	}
-	p.spent += size - smallFile
-	t.unread.Store(size - smallFile)
-	return true
-}
-
-// read notes a READ of n bytes for the page cache.
-func (p *pageTrials) read(t *trial, n int) {
-	if t.unread.Load() <= 0 {
-		return
-	}
-	if !t.started.Swap(true) && n <= shortRead {
-		p.end(t)
-	}
-	t.unread.Add(-int64(n))
-}
-
-// end refunds the bytes that a handle has not read.
-func (p *pageTrials) end(t *trial) {
-	if n := t.unread.Swap(0); n > 0 {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.spent -= n
 	}
 }
