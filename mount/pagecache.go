@@ -23,7 +23,8 @@ import (
 //
 // With cache=auto the kernel does not ask for a file's attributes before each read (FUSE_AUTO_INVAL_DATA), so the
 // mount alone keeps the pages coherent: at an open (kept.go), when others write (pages.go), append (tails.go) or
-// truncate (kernelsize.go), and when the session's lease runs out (lapse.go).
+// truncate (kernelsize.go), and when the session's lease runs out (lapse.go). The kernel still drops all pages when it
+// applies a new size. It must, since it also clears the rest of that page, which a later READ may have filled.
 
 // smallFile is the most that the kernel reads into its page cache with one request.
 const smallFile = 128 << 10
