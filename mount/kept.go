@@ -24,7 +24,6 @@ type keptPages struct {
 
 type keptFile struct {
 	opens     int
-	readers   int           // those of the open handles that can read
 	session   rfs.SessionID // session of the last open
 	leased    int           // handles of that session which the client has not begun to close
 	found     uint64        // the file's version at the last open, while any handle is left; 0: not known
@@ -33,6 +32,7 @@ type keptFile struct {
 	forgotten bool          // the kernel has dropped the inode, with its pages
 
 	filled    atomic.Bool   // the kernel has read pages since it was last told to drop old ones at an open
+	readers   atomic.Int32  // handles that can read
 	cached    atomic.Int32  // handles that read through the page cache
 	buffering atomic.Int32  // those of them that may write
 	read      atomic.Bool   // a READ of pages has come since the last buffered WRITE
@@ -87,7 +87,7 @@ func (k *keptPages) open(ino rfs.InodeID, h *file, version, content uint64) bool
 	}
 	f.countUser(h, 1)
 	if f.opens++; h.access != unix.O_WRONLY {
-		f.readers++
+		f.readers.Add(1)
 	}
 	f.leased++
 	f.found, f.content, f.version, f.forgotten = version, content, 0, false
@@ -127,7 +127,7 @@ func (k *keptPages) close(ino rfs.InodeID, h *file, version uint64) {
 		f.habit.noteChange()
 	}
 	if f.version = max(f.version, version); h.access != unix.O_WRONLY {
-		f.readers--
+		f.readers.Add(-1)
 	}
 	if f.opens--; f.opens > 0 {
 		return
@@ -165,9 +165,8 @@ func (k *keptPages) find(ino rfs.InodeID) *keptFile {
 }
 
 func (k *keptPages) hasReaders(ino rfs.InodeID) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.files[ino] != nil && k.files[ino].readers > 0
+	f := k.find(ino)
+	return f != nil && f.readers.Load() > 0
 }
 
 func (k *keptPages) mayBeDirty(ino rfs.InodeID) bool {

@@ -80,10 +80,17 @@ func TestPagesAreNeverOld(t *testing.T) {
 func TestPagesReachTheSizeThatStatGave(t *testing.T) {
 	a, b := two(t)
 	null := open(t, os.DevNull, unix.O_WRONLY)
-	for _, how := range []string{"fstat", "stat", "fstat, reopened", "stat, reopened"} {
+	for _, how := range []string{"fstat", "stat", "fstat, reopened", "stat, reopened", "fstat, same node", "stat, same node, pwrite"} {
 		t.Run(how, func(t *testing.T) {
 			there, here := create(t, a+"/"+how, make([]byte, 1<<20)...), b+"/"+how
 			fd, appended := open(t, here, unix.O_RDONLY), make(chan error, 1)
+			if strings.Contains(how, "same node") {
+				there = here
+			}
+			flags := os.O_WRONLY | os.O_APPEND
+			if strings.HasSuffix(how, "pwrite") {
+				flags = os.O_WRONLY
+			}
 			if !strings.HasSuffix(how, "reopened") {
 				open(t, there, unix.O_WRONLY)
 			}
@@ -91,8 +98,8 @@ func TestPagesReachTheSizeThatStatGave(t *testing.T) {
 				var err error
 				for i := 0; i < testseed.Steps(60, 200) && err == nil; i++ {
 					var w *os.File
-					if w, err = os.OpenFile(there, os.O_WRONLY|os.O_APPEND, 0); err == nil {
-						_, err = w.Write(make([]byte, 5000))
+					if w, err = os.OpenFile(there, flags, 0); err == nil {
+						_, err = unix.Pwrite(int(w.Fd()), make([]byte, 5000), int64(1<<20+5000*i))
 						err = errors.Join(err, w.Close())
 					}
 				}

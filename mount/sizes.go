@@ -48,6 +48,7 @@ type toldFile struct {
 	pid        uint32    // thread that asked last
 	crowded    time.Time // when the asking thread last changed, or pages were dropped or written
 	dropped    time.Time // when pages were last dropped
+	grown      time.Time // when noteGrowth was last called
 	unsure     bool      // the file has grown, and the kernel may not know
 }
 
@@ -98,12 +99,21 @@ func (s *sizes) noteDrop(ino rfs.InodeID) {
 	}
 }
 
-// hasDropped reports whether a drop may still affect a reply.
-func (s *sizes) hasDropped(ino rfs.InodeID) bool {
+// noteGrowth notes a direct write that extends the file. Another thread's stat can find the new size before the write
+// has returned and raised the kernel's.
+func (s *sizes) noteGrowth(ino rfs.InodeID, pid uint32) {
+	t := s.of(ino)
+	defer t.mu.Unlock()
+	t.asks(pid)
+	t.grown, t.unsure = time.Now(), true
+}
+
+// isDisturbed reports whether a drop or a write may still make the kernel ignore a reply.
+func (s *sizes) isDisturbed(ino rfs.InodeID) bool {
 	t := s.entry(ino)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.ino == ino && time.Since(t.dropped) < crowdTime
+	return t.ino == ino && min(time.Since(t.dropped), time.Since(t.grown)) < crowdTime
 }
 
 // noteAppend records an append that ends at the offset end. The kernel raises its size to that offset by itself.
@@ -112,7 +122,7 @@ func (s *sizes) noteAppend(ino rfs.InodeID, end int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.ino == ino {
-		t.size = end
+		t.size, t.unsure = end, t.unsure || time.Since(t.grown) < crowdTime
 	}
 }
 
@@ -212,10 +222,10 @@ func (s *sizes) storeLast(ino rfs.InodeID, off int64, size func() int64) bool {
 	return true
 }
 
-// mayMapEnd reports whether a program may follow its stat by mapping bytes that another client has appended. Beyond
+// mayMapEnd reports whether a program may follow its stat by mapping bytes that have just been appended. Beyond
 // the kernel's size it would get SIGBUS.
 func (fs *fileSystem) mayMapEnd(a *attr.Attr) bool {
-	return a.IsRegular() && (a.Writers || fs.sizes.hasDropped(a.Inode)) && fs.kept.hasReaders(a.Inode)
+	return a.IsRegular() && (a.Writers || fs.sizes.isDisturbed(a.Inode)) && fs.kept.hasReaders(a.Inode)
 }
 
 // tellSize is sizes.tell for a GETATTR. Other clients' writes can have pages dropped at any time.
