@@ -29,8 +29,8 @@ import (
 // smallFile is the most that the kernel reads into its page cache with one request.
 const smallFile = 128 << 10
 
-// streamBytes is the size above which the first reader of a file counts as a stream. It lies between the inputs that
-// programs scan by stdio and the checkpoints that they stream: 100 MB and 128 MiB in rfs-bench.
+// streamBytes is the size above which the first reader of a file counts as a stream. It is a compromise: a first
+// scan by stdio gains from the page cache at any size, and a first read in long steps loses at any size.
 const streamBytes = 120 << 20
 
 // mustCache reports whether the kernel or the options leave no choice for a new handle. A handle that appends is always
