@@ -141,7 +141,7 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 	a, ok := fs.recent.useAttr(in.Pid, node(in.NodeId))
 	owes := false
 	// A GETATTR with a handle comes from lseek(2) or read(2), so it cannot reuse the result of a LOOKUP.
-	if handle := in.Flags()&fuse.FUSE_GETATTR_FH != 0; !ok || handle || fs.endangersWrite(&a) || fs.mayMapEnd(&a) && fs.tellSize(&a, in.Pid) {
+	if handle := in.Flags()&fuse.FUSE_GETATTR_FH != 0; !ok || handle || fs.endangersWrite(&a) {
 		c := fs.begin("getattr", cancel, &in.InHeader)
 		defer c.end()
 		owes = c.owes
@@ -153,12 +153,12 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 		if err != nil {
 			return c.inodeStatus(err)
 		}
-		ignored, endangers, unsure := fs.dropTail(&a), fs.endangersWrite(&a), fs.tellSize(&a, in.Pid)
+		ignored, endangers, unsure := fs.dropTail(&a), fs.endangersWrite(&a), fs.sizes.tell(&a, in.Pid)
 		if endangers && fs.catchUp(c, &a, in) {
 			ignored = true
 			fs.pages.drop(in.NodeId, -1, 0) // only the attributes
 		}
-		if ignored || unsure && (handle || fs.mayMapEnd(&a)) {
+		if ignored || unsure && handle {
 			_ = fs.raiseSize(c, &a) // if the file cannot be opened, a read will report it
 		}
 	} else {

@@ -291,12 +291,8 @@ func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {
 			return 0, err
 		}
 	}
-	tails, appends := &c.fs.pages.tails, in.Flags&unix.O_APPEND != 0 && !mapped
-	if !mapped && !f.isBuffered(in) && f.kept.readers.Load() > 0 && (appends || int64(in.Offset)+int64(len(data)) > f.Size()) {
-		c.fs.sizes.noteGrowth(f.Inode(), in.Pid)
-		defer c.fs.sizes.noteGrowth(f.Inode(), in.Pid) // the write may take longer than crowdTime
-	}
-	if appends {
+	tails := &c.fs.pages.tails
+	if in.Flags&unix.O_APPEND != 0 && !mapped {
 		defer tails.end(tails.begin(f, math.MaxInt64))
 		off, n, err := f.Append(c, data)
 		if from := min(off, int64(in.Offset)); n > 0 { // the kernel's size grows over what others have appended

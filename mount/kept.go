@@ -32,7 +32,6 @@ type keptFile struct {
 	forgotten bool          // the kernel has dropped the inode, with its pages
 
 	filled    atomic.Bool   // the kernel has read pages since it was last told to drop old ones at an open
-	readers   atomic.Int32  // handles that can read
 	cached    atomic.Int32  // handles that read through the page cache
 	buffering atomic.Int32  // those of them that may write
 	read      atomic.Bool   // a READ of pages has come since the last buffered WRITE
@@ -86,9 +85,7 @@ func (k *keptPages) open(ino rfs.InodeID, h *file, version, content uint64) bool
 		}
 	}
 	f.countUser(h, 1)
-	if f.opens++; h.access != unix.O_WRONLY {
-		f.readers.Add(1)
-	}
+	f.opens++
 	f.leased++
 	f.found, f.content, f.version, f.forgotten = version, content, 0, false
 	return f.filled.Load()
@@ -126,9 +123,7 @@ func (k *keptPages) close(ino rfs.InodeID, h *file, version uint64) {
 		f.content = 0
 		f.habit.noteChange()
 	}
-	if f.version = max(f.version, version); h.access != unix.O_WRONLY {
-		f.readers.Add(-1)
-	}
+	f.version = max(f.version, version)
 	if f.opens--; f.opens > 0 {
 		return
 	}
@@ -162,11 +157,6 @@ func (k *keptPages) find(ino rfs.InodeID) *keptFile {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.files[ino]
-}
-
-func (k *keptPages) hasReaders(ino rfs.InodeID) bool {
-	f := k.find(ino)
-	return f != nil && f.readers.Load() > 0
 }
 
 func (k *keptPages) mayBeDirty(ino rfs.InodeID) bool {

@@ -2,9 +2,7 @@ package mount_test
 
 import (
 	"encoding/binary"
-	"errors"
 	"os"
-	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -73,50 +71,5 @@ func TestPagesAreNeverOld(t *testing.T) {
 	}
 	for way, n := range old {
 		t.Errorf("%s: old bytes in %d of %d rounds", way, n, rounds)
-	}
-}
-
-// A mapping would get SIGBUS where sendfile(2) gets nothing.
-func TestPagesReachTheSizeThatStatGave(t *testing.T) {
-	a, b := two(t)
-	null := open(t, os.DevNull, unix.O_WRONLY)
-	for _, how := range []string{"fstat", "stat", "fstat, reopened", "stat, reopened", "fstat, same node", "stat, same node, pwrite"} {
-		t.Run(how, func(t *testing.T) {
-			there, here := create(t, a+"/"+how, make([]byte, 1<<20)...), b+"/"+how
-			fd, appended := open(t, here, unix.O_RDONLY), make(chan error, 1)
-			if strings.Contains(how, "same node") {
-				there = here
-			}
-			flags := os.O_WRONLY | os.O_APPEND
-			if strings.HasSuffix(how, "pwrite") {
-				flags = os.O_WRONLY
-			}
-			if !strings.HasSuffix(how, "reopened") {
-				open(t, there, unix.O_WRONLY)
-			}
-			go func() {
-				var err error
-				for i := 0; i < testseed.Steps(60, 200) && err == nil; i++ {
-					var w *os.File
-					if w, err = os.OpenFile(there, flags, 0); err == nil {
-						_, err = unix.Pwrite(int(w.Fd()), make([]byte, 5000), int64(1<<20+5000*i))
-						err = errors.Join(err, w.Close())
-					}
-				}
-				appended <- err
-			}()
-			for len(appended) == 0 && !t.Failed() {
-				var st unix.Stat_t
-				if strings.HasPrefix(how, "fstat") {
-					check(t, unix.Fstat(fd, &st))
-				} else {
-					check(t, unix.Stat(here, &st))
-				}
-				if n, err := unix.Sendfile(null, fd, new(st.Size-1), 1); n != 1 {
-					t.Errorf("%d bytes at the end of %d: %v", n, st.Size, err)
-				}
-			}
-			check(t, <-appended)
-		})
 	}
 }

@@ -13,10 +13,9 @@ import (
 )
 
 // lseek(2) with SEEK_END, and a cached read beyond the end of the file, send a GETATTR and then use the size in the
-// kernel's inode. So do a mapping and sendfile(2) after the program's stat. The kernel ignores the reply if it has
-// applied another one for that inode meanwhile, even an older one. So a concurrent stat could hide what another client
-// has appended. When that may have happened, the mount also begins to store the file's last byte into the page cache,
-// which always raises the size.
+// kernel's inode. The kernel ignores the reply if it has applied another one for that inode meanwhile, even an older
+// one. So a concurrent stat could hide what another client has appended. When that may have happened, the mount also
+// begins to store the file's last byte into the page cache, which always raises the size.
 
 // sizes records, by inode number, the file size that was last reported to the kernel.
 type sizes struct {
@@ -47,8 +46,6 @@ type toldFile struct {
 	shrunk     time.Time // when a reply last had a lower size
 	pid        uint32    // thread that asked last
 	crowded    time.Time // when the asking thread last changed, or pages were dropped or written
-	dropped    time.Time // when pages were last dropped
-	grown      time.Time // when noteGrowth was last called
 	unsure     bool      // the file has grown, and the kernel may not know
 }
 
@@ -95,25 +92,7 @@ func (s *sizes) noteDrop(ino rfs.InodeID) {
 	defer t.mu.Unlock()
 	if t.ino == ino {
 		t.crowded = time.Now()
-		t.dropped = t.crowded
 	}
-}
-
-// noteGrowth notes a direct write that extends the file. Another thread's stat can find the new size before the write
-// has returned and raised the kernel's.
-func (s *sizes) noteGrowth(ino rfs.InodeID, pid uint32) {
-	t := s.of(ino)
-	defer t.mu.Unlock()
-	t.asks(pid)
-	t.grown, t.unsure = time.Now(), true
-}
-
-// isDisturbed reports whether a drop or a write may still make the kernel ignore a reply.
-func (s *sizes) isDisturbed(ino rfs.InodeID) bool {
-	t := s.entry(ino)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.ino == ino && min(time.Since(t.dropped), time.Since(t.grown)) < crowdTime
 }
 
 // noteAppend records an append that ends at the offset end. The kernel raises its size to that offset by itself.
@@ -122,7 +101,7 @@ func (s *sizes) noteAppend(ino rfs.InodeID, end int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.ino == ino {
-		t.size, t.unsure = end, t.unsure || time.Since(t.grown) < crowdTime
+		t.size = end
 	}
 }
 
@@ -220,20 +199,6 @@ func (s *sizes) storeLast(ino rfs.InodeID, off int64, size func() int64) bool {
 	}
 	s.store(uint64(ino), off)
 	return true
-}
-
-// mayMapEnd reports whether a program may follow its stat by mapping bytes that have just been appended. Beyond
-// the kernel's size it would get SIGBUS.
-func (fs *fileSystem) mayMapEnd(a *attr.Attr) bool {
-	return a.IsRegular() && (a.Writers || fs.sizes.isDisturbed(a.Inode)) && fs.kept.hasReaders(a.Inode)
-}
-
-// tellSize is sizes.tell for a GETATTR. Other clients' writes can have pages dropped at any time.
-func (fs *fileSystem) tellSize(a *attr.Attr, pid uint32) (unsure bool) {
-	if a.Writers && fs.pages.hasReads(a.Inode) {
-		fs.sizes.noteDrop(a.Inode)
-	}
-	return fs.sizes.tell(a, pid)
 }
 
 // raiseSize raises the kernel's cached size of a file to at least a.Size.
