@@ -141,7 +141,7 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 	a, ok := fs.recent.useAttr(in.Pid, node(in.NodeId))
 	owes := false
 	// A GETATTR with a handle comes from lseek(2) or read(2), so it cannot reuse the result of a LOOKUP.
-	if handle := in.Flags()&fuse.FUSE_GETATTR_FH != 0; !ok || handle || fs.endangersWrite(&a) {
+	if handle := in.Flags()&fuse.FUSE_GETATTR_FH != 0; !ok || handle || fs.endangersWrite(&a) || fs.mayMiss(&a, in.Pid) {
 		c := fs.begin("getattr", cancel, &in.InHeader)
 		defer c.end()
 		owes = c.owes
@@ -160,6 +160,9 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 		}
 		if ignored || unsure && handle {
 			_ = fs.raiseSize(c, &a) // if the file cannot be opened, a read will report it
+		}
+		if fs.mayMiss(&a, in.Pid) && fs.buffering(a.Inode) == nil {
+			fs.repeatAttr(c, &a)
 		}
 	} else {
 		fs.hideTail(&a)
@@ -188,8 +191,9 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *f
 	}
 	if set.Size != nil {
 		defer fs.sizes.beginTruncate(node(in.NodeId), *set.Size)()
-		if f := fs.kept.find(node(in.NodeId)); f != nil { // a dirty page's drop keeps it locked until after the answer
-			defer fs.dropLastPages(c, f, *set.Size, lockedDrop)
+		if f := fs.kept.find(node(in.NodeId)); f != nil {
+			defer f.changed.note(f.changed.begin(in.Pid))
+			defer fs.dropLastPages(c, f, *set.Size, lockedDrop) // a dirty page's drop keeps it locked until after the answer
 		}
 	}
 	a, err := fs.c.Setattr(c, node(in.NodeId), set)

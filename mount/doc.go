@@ -94,6 +94,7 @@
 //	sizes.go tails.go lastpages.go   the kernel's file size when a file grows
 //	kernelsize.go shrinks.go         the kernel's file size when a file shrinks
 //	lockedsize.go                    both, beside writes through the page cache
+//	repeat.go                        sizes and permissions in replies that the kernel ignores
 //	pins.go retrieve.go              mapped pages that are the buffer of a direct read (internal/pinned)
 //	ownfiles.go ownrequests.go       files that the mount opens through its own mount point
 //

@@ -243,6 +243,7 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 			c.uid = f.opener
 		}
 		c.sharers = &f.kept.writers
+		defer f.kept.changed.note(f.kept.changed.begin(in.Pid))
 		if f.isBuffered(in) {
 			c.bytes, err = writeBuffered(c, f, in, data)
 		} else {
@@ -324,6 +325,7 @@ func (fs *fileSystem) Fallocate(cancel <-chan struct{}, in *fuse.FallocateIn) fu
 		if err := fs.beforeWrite(c, f, !isRoot(in.Pid)); err != nil {
 			return err
 		}
+		defer f.kept.changed.note(f.kept.changed.begin(in.Pid))
 		off, n := int64(in.Offset), int64(in.Length)
 		if in.Mode&(unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_ZERO_RANGE) != 0 {
 			defer f.kept.bypasses.end(fs.beginBypass(f, off, n))
@@ -372,6 +374,7 @@ func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *fuse.CopyFileRan
 		if err := dst.admitCopy(to, most); err != nil {
 			return err
 		}
+		defer dst.kept.changed.note(dst.kept.changed.begin(in.Pid))
 		defer fs.dropLastPages(c, dst.kept, to, recallWait)
 		defer dst.kept.bypasses.end(fs.beginBypass(dst, to, most))
 		if err := cmp.Or(fs.pins.BeforeRead(c, src.Inode(), from, from+most), fs.pins.BeforeChange(c, dst.Inode(), to, to+most)); err != nil {

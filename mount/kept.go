@@ -47,6 +47,7 @@ type keptFile struct {
 	leases    leaseEnd
 	bypasses  bypasses
 	last      lastPages
+	changed   lastChange
 
 	// opened counts the opens with O_RDWR. upgraded is its value when those handles were last upgraded to writers
 	// (upgrades.go).
@@ -124,6 +125,9 @@ func (k *keptPages) close(ino rfs.InodeID, h *file, version uint64) {
 		f.habit.noteChange()
 	}
 	f.version = max(f.version, version)
+	if h.access != unix.O_RDONLY {
+		f.changed.note(0)
+	}
 	if f.opens--; f.opens > 0 {
 		return
 	}

@@ -1,7 +1,6 @@
 package mount
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -13,6 +12,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
+	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
 	"rfs/internal/base/pause"
@@ -42,15 +42,17 @@ func lowerWait(try int) time.Duration { return firstLowerWait << min(try, 9) }
 // lockedTries ends the attempts after 50 ms, if they need the inode's lock and no local truncation has it.
 const lockedTries = 8
 
-// A kernelSize queries and lowers the size that the kernel has cached for a file.
+// A kernelSize queries and corrects the size and the permissions that the kernel has cached for a file.
 type kernelSize struct {
-	fs      *fileSystem
-	f       *file
-	own     *ownFile
-	access  [3]uint32       // the permissions that the kernel is to get; zero: it keeps its own
-	calls   sync.WaitGroup  // the calls that lower the size
-	setting <-chan struct{} // see setLocked
-	closed  atomic.Bool     // f may be closed, and its size out of date
+	fs        *fileSystem
+	f         *file // nil if the size is left alone
+	own       *ownFile
+	access    func() [3]uint32 // the permissions that the kernel is to get; nil: it keeps its own
+	least     int64            // the size to which a smaller one is raised
+	staysLong bool             // a larger size is left alone
+	calls     sync.WaitGroup   // the calls that lower the size
+	setting   <-chan struct{}  // see setLocked
+	closed    atomic.Bool      // f may be closed, and its size out of date
 }
 
 // fetchPages reads bytes for the page cache, and lowers the kernel's file size if the file has shrunk. The result
@@ -73,7 +75,7 @@ func (fs *fileSystem) fetchPages(ctx context.Context, f *file, buf []byte, off i
 			return n, given, false, err
 		}
 		if k == nil {
-			k = fs.openKernelSize(ctx, f)
+			k = fs.openKernelSize(ctx, f, f.Inode(), f.Size())
 		}
 		switch {
 		case k == nil || try == lowerTries || try >= lockedTries && k.mayBlockWrite():
@@ -90,12 +92,12 @@ func (fs *fileSystem) fetchPages(ctx context.Context, f *file, buf []byte, off i
 }
 
 // openKernelSize returns nil if the mount cannot reach the file.
-func (fs *fileSystem) openKernelSize(ctx context.Context, f *file) *kernelSize {
+func (fs *fileSystem) openKernelSize(ctx context.Context, f *file, ino rfs.InodeID, size int64) *kernelSize {
 	o := fs.pins.own
 	if o.dev.caps&fuse.CAP_HANDLE_KILLPRIV_V2 == 0 { // before Linux 5.11, ownRequests.void may have no effect
 		return nil
 	}
-	k := &kernelSize{fs: fs, f: f, own: &ownFile{ino: f.Inode(), size: f.Size(), flags: unix.O_PATH, opened: make(chan struct{})}}
+	k := &kernelSize{fs: fs, f: f, own: &ownFile{ino: ino, size: size, flags: unix.O_PATH, opened: make(chan struct{})}}
 	fs.relieve()
 	go o.open(k.own)
 	if pause.Until(ctx, maxShrinkTime, k.own.opened); !pause.IsOver(k.own.opened) || k.own.err != nil {
@@ -167,13 +169,18 @@ func (k *kernelSize) stat() (st unix.Statx_t, err error) {
 	return st, err
 }
 
-// wanted returns the kernel's own attributes with k.access, and optionally the client's lower size. It asks no
-// server, since the kernel would ignore a slow answer on a busy file.
+// wanted returns the kernel's own attributes with k.access, and optionally with a size between k.least and the client's.
+// It asks no server, since the kernel would ignore a slow answer on a busy file.
 func (k *kernelSize) wanted(withSize bool) (a fuse.Attr, differs bool) {
 	st, err := k.stat()
-	size, access := st.Size, cmp.Or(k.access, accessIn(&st))
+	size, access := st.Size, accessIn(&st)
+	if k.access != nil {
+		access = k.access()
+	}
 	if withSize {
-		size = min(size, uint64(k.f.Size()))
+		if size = min(max(size, uint64(k.least)), uint64(k.f.Size())); k.staysLong {
+			size = max(size, st.Size)
+		}
 	}
 	return fuse.Attr{
 		Ino: st.Ino, Size: size, Blocks: st.Blocks, Blksize: st.Blksize,

@@ -46,7 +46,7 @@ func (fs *fileSystem) catchUp(ctx context.Context, a *attr.Attr, in *fuse.GetAtt
 	if !ok {
 		return false
 	}
-	k := fs.openKernelSize(ctx, f)
+	k := fs.openKernelSize(ctx, f, a.Inode, f.Size())
 	defer k.close()
 	if k != nil && k.catchUp(ctx, accessOf(a), in) || k == nil && time.Since(since) > crowdTime {
 		defer fs.sizes.of(a.Inode).mu.Unlock()
@@ -61,7 +61,8 @@ func (fs *fileSystem) catchUp(ctx context.Context, a *attr.Attr, in *fuse.GetAtt
 // inode's lock, as in setxattr(2), so permissions also go by GETATTRs. A size does so only for lseek(2), whose lock
 // keeps writes away. If /proc does not name the call, a lock that no write seems to hold counts as that of lseek.
 func (k *kernelSize) catchUp(ctx context.Context, access [3]uint32, in *fuse.GetAttrIn) bool {
-	if k.access = access; k.isCurrent(true) {
+	k.access = func() [3]uint32 { return access }
+	if k.isCurrent(true) {
 		return true
 	}
 	call, maySeek := systemCall(in.Pid), in.Flags()&fuse.FUSE_GETATTR_FH != 0

@@ -46,6 +46,8 @@ type toldFile struct {
 	shrunk     time.Time // when a reply last had a lower size
 	pid        uint32    // thread that asked last
 	crowded    time.Time // when the asking thread last changed, or pages were dropped or written
+	dropped    time.Time // when pages were last dropped
+	news       news      // see repeat.go
 	unsure     bool      // the file has grown, and the kernel may not know
 }
 
@@ -92,6 +94,7 @@ func (s *sizes) noteDrop(ino rfs.InodeID) {
 	defer t.mu.Unlock()
 	if t.ino == ino {
 		t.crowded = time.Now()
+		t.dropped = t.crowded
 	}
 }
 
@@ -101,6 +104,7 @@ func (s *sizes) noteAppend(ino rfs.InodeID, end int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.ino == ino {
+		t.noteNews(end, t.access)
 		t.size = end
 	}
 }
@@ -114,16 +118,17 @@ func (s *sizes) tell(a *attr.Attr, pid uint32) (unsure bool) {
 	defer t.mu.Unlock()
 	t.asks(pid)
 	t.unsure = t.unsure || t.size >= 0 && t.size != a.Size
-	if a.Size < t.size {
-		t.shrunk = time.Now()
+	t.noteNews(a.Size, accessOf(a))
+	now, shorter := time.Now(), a.Size < t.size
+	if shorter {
+		t.shrunk = now
 	}
-	now := time.Now()
 	if a.Size < t.least || now.Sub(t.told) > crowdTime {
 		t.least = a.Size
 	}
 	t.told = now
 	t.size, t.access, t.lastShrink = a.Size, accessOf(a), max(t.lastShrink, a.Shrunk)
-	return t.unsure && a.Size > 0 && time.Since(t.crowded) < crowdTime
+	return t.unsure && !shorter && a.Size > 0 && time.Since(t.crowded) < crowdTime
 }
 
 // lowest returns the lowest size that the kernel may have, or may be about to apply. It clears the rest of that page
@@ -180,7 +185,8 @@ func (s *sizes) beginTruncate(ino rfs.InodeID, size int64) (end func()) {
 	return func() {
 		defer t.truncations.Add(-1)
 		defer s.of(ino).mu.Unlock()
-		if t.size = size; size > 0 { // a READ of an emptied file lacks whole pages, which shows the truncation anyway
+		t.noteNews(max(size, t.size), t.access) // a stat may overtake the reply
+		if t.size = size; size > 0 {            // a READ of an emptied file lacks whole pages, which shows the truncation anyway
 			t.shrunk = time.Now()
 		}
 	}

@@ -1,0 +1,130 @@
+package mount
+
+import (
+	"cmp"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"rfs/internal/base/pause"
+	"rfs/raftmeta/attr"
+)
+
+// The kernel ignores the reply to a GETATTR if, since the request, pages were dropped, a write has returned or another
+// reply was applied. stat(2) still gives the new attributes. But the kernel checks the old permissions, lseek(2) gives
+// the old end, and a mapping gets SIGBUS beyond it. So when a reply has news and may be ignored, the mount first gives
+// them to the kernel in GETATTRs of its own (kernelsize.go), which ask no server, until it sees that one was applied.
+
+// news are the changes in the replies about a file since the mount last saw what the kernel has.
+type news struct {
+	longer, shorter, access bool
+	count                   uint32 // of replies with changes; 0 if there are none
+
+	asked  time.Time // when the last request began whose reply is repeated
+	newest [3]uint32 // the permissions in that reply. A slower thread must not put older ones back
+}
+
+// noteNews notes what a reply changes. mu is held.
+func (t *toldSize) noteNews(size int64, access [3]uint32) {
+	n, differs := &t.news, t.access != access && t.access != [3]uint32{}
+	if differs || size != t.size {
+		n.longer, n.shorter, n.access = n.longer || size > t.size, n.shorter || size < t.size, n.access || differs
+		n.count++
+	}
+}
+
+// A lastChange is the last call on this node that has changed a file's bytes or size, while the file is open.
+type lastChange struct {
+	thread atomic.Uint32
+	at     atomic.Int64 // in nanoseconds since mountsBegan
+}
+
+var mountsBegan = time.Now()
+
+// begin notes the start of such a request. The caller passes the result to note at its end.
+func (l *lastChange) begin(thread uint32) uint32 {
+	l.note(thread)
+	return thread
+}
+
+func (l *lastChange) note(thread uint32) {
+	l.thread.Store(thread)
+	l.at.Store(int64(time.Since(mountsBegan)))
+}
+
+// mayOverlap reports whether the call may return during a request of the thread.
+func (l *lastChange) mayOverlap(thread uint32) bool {
+	last := l.thread.Load()
+	return last != 0 && last != thread && time.Since(mountsBegan)-time.Duration(l.at.Load()) < crowdTime
+}
+
+// mayMiss reports whether the kernel may lack news after a reply with a to the thread. sizes.tell has seen that reply.
+func (fs *fileSystem) mayMiss(a *attr.Attr, thread uint32) bool {
+	t := fs.sizes.entry(a.Inode)
+	t.mu.Lock()
+	told := t.toldFile
+	t.mu.Unlock()
+	if told.ino != a.Inode || told.news.count == 0 {
+		return false
+	}
+	crowded, f := time.Since(told.crowded) < crowdTime, fs.kept.find(a.Inode)
+	switch {
+	case crowded && told.news.access:
+		return true
+	case f == nil:
+		return false
+	case a.Writers: // their writes can have pages dropped at any time
+		return crowded || fs.pages.hasReads(a.Inode) || f.changed.mayOverlap(thread)
+	}
+	return crowded && told.news.shorter || time.Since(told.dropped) < crowdTime || f.changed.mayOverlap(thread)
+}
+
+// beginRepeat returns a file's news, and a function that gives its newest permissions.
+func (s *sizes) beginRepeat(a *attr.Attr, asked time.Time) (n news, access func() [3]uint32) {
+	t := s.of(a.Inode)
+	defer t.mu.Unlock()
+	if asked.After(t.news.asked) {
+		t.news.asked, t.news.newest = asked, accessOf(a)
+	}
+	ino, own := a.Inode, accessOf(a)
+	return t.news, func() [3]uint32 {
+		defer s.of(ino).mu.Unlock()
+		return cmp.Or(t.news.newest, own)
+	}
+}
+
+// endRepeat forgets the news n, since the kernel has a now, unless another reply differs.
+func (s *sizes) endRepeat(a *attr.Attr, n news) {
+	t := s.of(a.Inode)
+	defer t.mu.Unlock()
+	if t.news.count == n.count && t.size == a.Size && t.access == accessOf(a) && t.access == t.news.newest {
+		t.news = news{asked: t.news.asked, newest: t.news.newest}
+	}
+}
+
+// repeatAttr gives the kernel the permissions in a, and the size if a handle can use it. It gives up after crowdTime.
+func (fs *fileSystem) repeatAttr(c *call, a *attr.Attr) {
+	n, access := fs.sizes.beginRepeat(a, c.began)
+	f, withSize := fs.files.find(func(f *file) bool {
+		return f.kept != nil && f.Inode() == a.Inode && (f.access != unix.O_WRONLY || n.shorter)
+	})
+	if !withSize && !n.access {
+		return
+	}
+	k := fs.openKernelSize(c, f, a.Inode, a.Size)
+	if k == nil {
+		return
+	}
+	defer k.close()
+	k.access, k.least, k.staysLong = access, a.Size, !n.shorter
+	for try, end := 0, time.Now().Add(crowdTime); !k.isCurrent(withSize); try++ {
+		if c.Err() != nil || time.Now().After(end) || fs.buffering(a.Inode) != nil {
+			return
+		}
+		if pause.Until(c, time.Until(end), k.getUnlocked(withSize)); !k.isCurrent(withSize) {
+			pause.For(c, lowerWait(try/lockedTries))
+		}
+	}
+	fs.sizes.endRepeat(a, n)
+}

@@ -1,0 +1,124 @@
+package mount_test
+
+import (
+	"errors"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"rfs/internal/base/testseed"
+)
+
+// A mapping would get SIGBUS where sendfile(2) gets nothing.
+func TestPagesReachTheSizeThatStatGave(t *testing.T) {
+	const first, step = 1 << 20, 5000
+	a, b := two(t)
+	null := open(t, os.DevNull, unix.O_WRONLY)
+	pwrite := func(fd int, size int64) error { return write(fd, make([]byte, step), size) }
+	for name, c := range map[string]struct {
+		flags int
+		grow  func(fd int, size int64) error
+	}{
+		"fstat":                       {unix.O_APPEND, pwrite},
+		"stat":                        {unix.O_APPEND, pwrite},
+		"fstat, reopened":             {unix.O_APPEND, pwrite},
+		"stat, reopened":              {unix.O_APPEND, pwrite},
+		"fstat, same node":            {unix.O_APPEND, pwrite},
+		"stat, same node, pwrite":     {0, pwrite},
+		"fstat, same node, ftruncate": {0, func(fd int, size int64) error { return unix.Ftruncate(fd, size+step) }},
+		"fstat, same node, fallocate": {0, func(fd int, size int64) error { return unix.Fallocate(fd, 0, size, step) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			there, here := create(t, a+"/"+name, make([]byte, first)...), b+"/"+name
+			fd, grown := open(t, here, unix.O_RDONLY), make(chan error, 1)
+			if strings.Contains(name, "same node") {
+				there = here
+			}
+			if !strings.HasSuffix(name, "reopened") {
+				open(t, there, unix.O_WRONLY)
+			}
+			go func() {
+				var err error
+				for i := 0; i < testseed.Steps(60, 200) && err == nil; i++ {
+					var w int
+					if w, err = unix.Open(there, unix.O_WRONLY|unix.O_CLOEXEC|c.flags, 0); err == nil {
+						err = errors.Join(c.grow(w, int64(first+step*i)), unix.Close(w))
+					}
+				}
+				grown <- err
+			}()
+			for len(grown) == 0 && !t.Failed() {
+				var st unix.Stat_t
+				if strings.HasPrefix(name, "fstat") {
+					check(t, unix.Fstat(fd, &st))
+				} else {
+					check(t, unix.Stat(here, &st))
+				}
+				if n, err := unix.Sendfile(null, fd, new(st.Size-1), 1); n != 1 {
+					t.Errorf("%d bytes at the end of %d: %v", n, st.Size, err)
+				}
+			}
+			check(t, <-grown)
+		})
+	}
+}
+
+// followed makes a file to which a appends, and whose end two threads of b follow, until the test ends.
+func followed(t *testing.T, a, b string) (w int) {
+	t.Helper()
+	w = open(t, create(t, a+"/f", make([]byte, 300_000)...), unix.O_WRONLY|unix.O_APPEND)
+	r := open(t, b+"/f", unix.O_RDONLY)
+	follow := func() error {
+		var st unix.Stat_t
+		if err := unix.Fstat(r, &st); err != nil {
+			return err
+		}
+		_, err := unix.Pread(r, make([]byte, 100), max(st.Size-50, 0))
+		return err
+	}
+	var ended atomic.Bool
+	var threads sync.WaitGroup
+	for _, step := range []func() error{follow, follow, func() error { return write(w, []byte("line"), 0) }} {
+		threads.Go(func() {
+			for !ended.Load() {
+				if err := step(); err != nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	t.Cleanup(func() { ended.Store(true); threads.Wait() })
+	return w
+}
+
+func TestPermissionsHoldAtOnceOnAFileThatGrows(t *testing.T) {
+	a, b := two(t)
+	w := followed(t, a, b)
+	for range testseed.Steps(20, 100) {
+		check(t, unix.Fchmod(w, 0o755))
+		want(t, "access after chmod +x", unix.Access(b+"/f", unix.X_OK), 0)
+		check(t, unix.Fchmod(w, 0o644))
+		want(t, "access after chmod -x", unix.Access(b+"/f", unix.X_OK), unix.EACCES)
+	}
+}
+
+// A write at the old end would leave zeros that nobody wrote.
+func TestSeekFindsTheEndAfterATruncation(t *testing.T) {
+	a, b := two(t)
+	for _, flags := range []int{unix.O_RDONLY, unix.O_RDWR} {
+		fd := open(t, create(t, b+"/f"), flags)
+		for size := int64(300_000); size > 0; size -= 30_000 {
+			check(t, os.Truncate(a+"/f", size))
+			if end, err := unix.Seek(fd, 0, unix.SEEK_END); end != size {
+				t.Errorf("the end is at %d, not at %d: %v", end, size, err)
+			}
+			_, err := unix.Pread(fd, make([]byte, 100), size-50)
+			check(t, err)
+		}
+	}
+}
