@@ -162,7 +162,7 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 			_ = fs.raiseSize(c, &a) // if the file cannot be opened, a read will report it
 		}
 		if fs.mayMiss(&a, in.Pid) && fs.buffering(a.Inode) == nil {
-			fs.repeatAttr(c, &a)
+			fs.repeatAttr(c, &a, time.Now().Add(crowdTime))
 		}
 	} else {
 		fs.hideTail(&a)

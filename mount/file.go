@@ -45,6 +45,7 @@ type file struct {
 	mapped        atomic.Bool   // pages were read through it for a writable mapping
 	flocked       atomic.Bool   // flock(2) was called for it
 	interrupted   atomic.Bool   // readPages has already failed a READ with EINTR during a drop
+	closing       atomic.Bool   // its size may be out of date
 	since         time.Time     // when it was opened
 	opener        uint32        // user who opened it, since a RELEASE names none
 	closed        func()        // returned by KernelTimes.KeepNew, and called at RELEASE; may be nil

@@ -32,6 +32,7 @@ type keptFile struct {
 	forgotten bool          // the kernel has dropped the inode, with its pages
 
 	filled    atomic.Bool   // the kernel has read pages since it was last told to drop old ones at an open
+	readable  atomic.Int32  // handles that are not O_WRONLY
 	cached    atomic.Int32  // handles that read through the page cache
 	buffering atomic.Int32  // those of them that may write
 	read      atomic.Bool   // a READ of pages has come since the last buffered WRITE
@@ -85,6 +86,9 @@ func (k *keptPages) open(ino rfs.InodeID, h *file, version, content uint64) bool
 			f.leases.end()
 		}
 	}
+	if h.access != unix.O_WRONLY {
+		f.readable.Add(1)
+	}
 	f.countUser(h, 1)
 	f.opens++
 	f.leased++
@@ -101,6 +105,9 @@ func (k *keptPages) beginClose(h *file) {
 		h.kept.leased--
 	}
 	h.kept.countUser(h, -1)
+	if h.closing.Store(true); h.access != unix.O_WRONLY {
+		h.kept.readable.Add(-1)
+	}
 	if !h.direct {
 		h.kept.cached.Add(-1)
 	}

@@ -195,7 +195,7 @@ func accessIn(st *unix.Statx_t) [3]uint32 { return [...]uint32{uint32(st.Mode), 
 // answer answers the request of a call that start has made.
 func (k *kernelSize) answer(pid uint32, out *fuse.AttrOut, withSize bool) fuse.Status {
 	a, differs := k.wanted(withSize)
-	if !differs || k.closed.Load() {
+	if !differs || k.closed.Load() || withSize && k.f.closing.Load() {
 		return fuse.EAGAIN
 	}
 	out.Attr = a

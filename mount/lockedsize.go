@@ -53,6 +53,8 @@ func (fs *fileSystem) catchUp(ctx context.Context, a *attr.Attr, in *fuse.GetAtt
 		if t.behind.Equal(since) && t.access == accessOf(a) {
 			t.behind = time.Time{}
 		}
+	} else if f.closing.Load() && ctx.Err() == nil {
+		return fs.catchUp(ctx, a, in) // with another handle
 	}
 	return k != nil
 }
@@ -69,6 +71,9 @@ func (k *kernelSize) catchUp(ctx context.Context, access [3]uint32, in *fuse.Get
 	seeks := call == unix.SYS_LSEEK || k.awaitLocked(ctx) && call < 0 && maySeek
 	// The kernel ignores a reply if another has come in between, and for as long as a write at the file's end takes.
 	for try := 0; ctx.Err() == nil && !k.isCurrent(seeks) && (try < lowerTries || k.fs.pages.buffered.isBusy(k.own.ino)); try++ {
+		if k.f.closing.Load() {
+			return false
+		}
 		if pause.Until(ctx, maxShrinkTime, k.getUnlocked(seeks)); !k.isCurrent(seeks) {
 			pause.For(ctx, lowerWait(try))
 		}

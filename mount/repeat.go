@@ -61,8 +61,7 @@ func (l *lastChange) mayOverlap(thread uint32) bool {
 
 // mayMiss reports whether the kernel may lack news after a reply with a to the thread. sizes.tell has seen that reply.
 func (fs *fileSystem) mayMiss(a *attr.Attr, thread uint32) bool {
-	t := fs.sizes.entry(a.Inode)
-	t.mu.Lock()
+	t := fs.sizes.find(a.Inode)
 	told := t.toldFile
 	t.mu.Unlock()
 	if told.ino != a.Inode || told.news.count == 0 {
@@ -72,7 +71,7 @@ func (fs *fileSystem) mayMiss(a *attr.Attr, thread uint32) bool {
 	switch {
 	case crowded && told.news.access:
 		return true
-	case f == nil:
+	case f == nil || f.readable.Load() == 0 && !told.news.shorter && !told.news.access:
 		return false
 	case a.Writers: // their writes can have pages dropped at any time
 		return crowded || fs.pages.hasReads(a.Inode) || f.changed.mayOverlap(thread)
@@ -94,17 +93,20 @@ func (s *sizes) beginRepeat(a *attr.Attr, asked time.Time) (n news, access func(
 	}
 }
 
-// endRepeat forgets the news n, since the kernel has a now, unless another reply differs.
-func (s *sizes) endRepeat(a *attr.Attr, n news) {
+// endRepeat forgets the news n that the kernel has now, unless another reply differs from a.
+func (s *sizes) endRepeat(a *attr.Attr, n news, withSize bool) {
 	t := s.of(a.Inode)
 	defer t.mu.Unlock()
-	if t.news.count == n.count && t.size == a.Size && t.access == accessOf(a) && t.access == t.news.newest {
+	if t.news.count != n.count || t.size != a.Size || t.access != accessOf(a) || t.access != t.news.newest {
+		return
+	}
+	if t.news.access = false; withSize {
 		t.news = news{asked: t.news.asked, newest: t.news.newest}
 	}
 }
 
-// repeatAttr gives the kernel the permissions in a, and the size if a handle can use it. It gives up after crowdTime.
-func (fs *fileSystem) repeatAttr(c *call, a *attr.Attr) {
+// repeatAttr gives the kernel the permissions in a, and the size if a handle can use it. It gives up at end.
+func (fs *fileSystem) repeatAttr(c *call, a *attr.Attr, end time.Time) {
 	n, access := fs.sizes.beginRepeat(a, c.began)
 	f, withSize := fs.files.find(func(f *file) bool {
 		return f.kept != nil && f.Inode() == a.Inode && (f.access != unix.O_WRONLY || n.shorter)
@@ -118,13 +120,17 @@ func (fs *fileSystem) repeatAttr(c *call, a *attr.Attr) {
 	}
 	defer k.close()
 	k.access, k.least, k.staysLong = access, a.Size, !n.shorter
-	for try, end := 0, time.Now().Add(crowdTime); !k.isCurrent(withSize); try++ {
+	for try := 0; !k.isCurrent(withSize); try++ {
 		if c.Err() != nil || time.Now().After(end) || fs.buffering(a.Inode) != nil {
+			return
+		}
+		if withSize && f.closing.Load() {
+			fs.repeatAttr(c, a, end) // with another handle
 			return
 		}
 		if pause.Until(c, time.Until(end), k.getUnlocked(withSize)); !k.isCurrent(withSize) {
 			pause.For(c, lowerWait(try/lockedTries))
 		}
 	}
-	fs.sizes.endRepeat(a, n)
+	fs.sizes.endRepeat(a, n, withSize)
 }

@@ -23,13 +23,14 @@ type sizes struct {
 	files [1 << sizeBits]toldSize
 }
 
-// sizeBits makes the table hold 4 096 files. A file that a collision evicts is not protected until its size changes
-// again.
+// sizeBits gives the table 4 096 entries. Each holds the two files that have used it last, so that two busy files do
+// not evict each other. An evicted file is not protected until its size changes again.
 const sizeBits = 12
 
 type toldSize struct {
 	mu sync.Mutex
 	toldFile
+	other toldFile
 
 	storing     sync.RWMutex // held shared by storeLast, and exclusively to increment truncations
 	truncations atomic.Int32 // truncations on this node that are under way
@@ -60,11 +61,20 @@ func (s *sizes) entry(ino rfs.InodeID) *toldSize {
 	return &s.files[uint64(ino)*0x9e3779b97f4a7c15>>(64-sizeBits)]
 }
 
-// of returns the entry of a file, locked.
-func (s *sizes) of(ino rfs.InodeID) *toldSize {
+// find returns the entry of a file, locked. Its toldFile is that of another file if this one is not in the table.
+func (s *sizes) find(ino rfs.InodeID) *toldSize {
 	t := s.entry(ino)
-	if t.mu.Lock(); t.ino != ino {
-		t.toldFile = toldFile{ino: ino, size: -1}
+	if t.mu.Lock(); t.other.ino == ino {
+		t.toldFile, t.other = t.other, t.toldFile
+	}
+	return t
+}
+
+// of is like find, but adds the file.
+func (s *sizes) of(ino rfs.InodeID) *toldSize {
+	t := s.find(ino)
+	if t.ino != ino {
+		t.toldFile, t.other = toldFile{ino: ino, size: -1}, t.toldFile
 	}
 	return t
 }
@@ -79,8 +89,7 @@ func (t *toldSize) asks(pid uint32) {
 
 // ask notes a GETATTR that is under way.
 func (s *sizes) ask(ino rfs.InodeID, pid uint32) {
-	t := s.entry(ino)
-	t.mu.Lock()
+	t := s.find(ino)
 	defer t.mu.Unlock()
 	if t.ino == ino {
 		t.asks(pid)
@@ -89,8 +98,7 @@ func (s *sizes) ask(ino rfs.InodeID, pid uint32) {
 
 // noteDrop notes that the mount is about to drop pages. That also makes the kernel ignore the size in a pending reply.
 func (s *sizes) noteDrop(ino rfs.InodeID) {
-	t := s.entry(ino)
-	t.mu.Lock()
+	t := s.find(ino)
 	defer t.mu.Unlock()
 	if t.ino == ino {
 		t.crowded = time.Now()
@@ -100,8 +108,7 @@ func (s *sizes) noteDrop(ino rfs.InodeID) {
 
 // noteAppend records an append that ends at the offset end. The kernel raises its size to that offset by itself.
 func (s *sizes) noteAppend(ino rfs.InodeID, end int64) {
-	t := s.entry(ino)
-	t.mu.Lock()
+	t := s.find(ino)
 	defer t.mu.Unlock()
 	if t.ino == ino {
 		t.noteNews(end, t.access)
@@ -134,8 +141,7 @@ func (s *sizes) tell(a *attr.Attr, pid uint32) (unsure bool) {
 // lowest returns the lowest size that the kernel may have, or may be about to apply. It clears the rest of that page
 // when it does.
 func (s *sizes) lowest(ino rfs.InodeID) int64 {
-	t := s.entry(ino)
-	t.mu.Lock()
+	t := s.find(ino)
 	defer t.mu.Unlock()
 	switch {
 	case t.ino != ino || t.size < 0:
@@ -154,13 +160,13 @@ func (s *sizes) noteAccess(a *attr.Attr) {
 		t := s.of(a.Inode)
 		defer t.mu.Unlock()
 		t.access, t.lastShrink = accessOf(a), max(t.lastShrink, a.Shrunk)
+		t.news.asked, t.news.newest = time.Now(), t.access
 	}
 }
 
 // mayBeLonger reports whether the kernel may not have applied a lower size yet. An OPEN does not tell it the size.
 func (s *sizes) mayBeLonger(ino rfs.InodeID, size int64) bool {
-	t := s.entry(ino)
-	t.mu.Lock()
+	t := s.find(ino)
 	defer t.mu.Unlock()
 	return t.truncations.Load() > 0 || t.ino == ino && (t.size > size || time.Since(t.shrunk) < crowdTime)
 }

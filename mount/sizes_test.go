@@ -7,6 +7,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"rfs"
+	"rfs/internal/handover"
 	"rfs/raftmeta/attr"
 )
 
@@ -22,6 +24,25 @@ func TestSizesBesideDroppedPages(t *testing.T) {
 			t.Error("the kernel surely has a size that came beside a drop")
 		}
 	})
+}
+
+func TestTwoFilesShareAnEntry(t *testing.T) {
+	s, other := new(sizes), rfs.InodeID(3)
+	for s.entry(other) != s.entry(2) {
+		other++
+	}
+	tell := func(ino rfs.InodeID, size int64) { s.tell(&attr.Attr{Inode: ino, Mode: unix.S_IFREG, Size: size}, 1) }
+	tell(2, 200)
+	tell(other, 100)
+	var x handover.State
+	s.export(&x)
+	successor := new(sizes)
+	successor.restore(&x)
+	for _, s := range []*sizes{s, successor} {
+		if a, b := s.lowest(2), s.lowest(other); a > 200 || b > 100 || !s.mayBeLonger(2, 150) || s.mayBeLonger(other, 150) {
+			t.Errorf("the kernel is taken to have at least %d and %d bytes, not 200 and 100", a, b)
+		}
+	}
 }
 
 // Processes that take turns at a log would else pay an open and a read for each line.

@@ -228,14 +228,17 @@ func (fs *fileSystem) importRetries(x *handover.State) {
 
 func (s *sizes) export(x *handover.State) {
 	for i := range s.files {
-		t := &s.files[i]
-		if t.mu.Lock(); t.ino != 0 {
-			x.Sizes = append(x.Sizes, handover.Size{
-				Inode: t.ino, Size: t.size, Least: t.least, Access: t.access, LastShrink: t.lastShrink,
-				Unsure: t.unsure, Behind: !t.behind.IsZero(), Shrunk: time.Since(t.shrunk) < crowdTime,
-			})
+		e := &s.files[i]
+		e.mu.Lock()
+		for _, t := range []*toldFile{&e.other, &e.toldFile} {
+			if t.ino != 0 {
+				x.Sizes = append(x.Sizes, handover.Size{
+					Inode: t.ino, Size: t.size, Least: t.least, Access: t.access, LastShrink: t.lastShrink,
+					Unsure: t.unsure, Behind: !t.behind.IsZero(), Shrunk: time.Since(t.shrunk) < crowdTime,
+				})
+			}
 		}
-		t.mu.Unlock()
+		e.mu.Unlock()
 	}
 }
 
@@ -243,10 +246,12 @@ func (s *sizes) restore(x *handover.State) {
 	now := time.Now()
 	nowIf := map[bool]time.Time{true: now}
 	for _, t := range x.Sizes {
-		s.entry(t.Inode).toldFile = toldFile{
+		e := s.of(t.Inode)
+		e.toldFile = toldFile{
 			ino: t.Inode, size: t.Size, least: t.Least, access: t.Access, lastShrink: t.LastShrink, unsure: t.Unsure,
 			told: now, crowded: now, behind: nowIf[t.Behind], shrunk: nowIf[t.Shrunk],
 		}
+		e.mu.Unlock()
 	}
 }
 
