@@ -85,7 +85,7 @@
 //
 // The kernel's page cache:
 //
-//	pagecache.go advice.go           which handles and reads use it
+//	pagecache.go trials.go advice.go which handles and reads use it
 //	kept.go lapse.go                 whether pages are still valid at an open, or after the lease has expired
 //	pages.go upgrades.go copies.go   dropping and writing back the pages of shared files
 //	pageleases.go recall.go          how long these pages stay; dropping all pages for another client

@@ -32,6 +32,7 @@ type file struct {
 	noCaps, noIDs atomic.Uint64
 	lockers       map[lockOwner]struct{} // owners that took locks through this file; guarded by lockOwners.mu
 	pageLife      pageLife
+	trial         trial
 	advice        advice
 	mayRollBack   atomic.Bool   // see rollback.go
 	session       rfs.SessionID // the session in which it was opened
@@ -203,6 +204,7 @@ func (fs *fileSystem) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte, 
 		setOnce(&f.kept.read)
 		f.kept.notePages()
 		f.kept.habit.notePages(len(buf), f.direct)
+		fs.trials.read(&f.trial, len(buf))
 		if err = fs.pages.upgrades.await(c, f, off, len(buf)); err == nil {
 			err = fs.pins.beforeFill(c, f.Inode(), off, len(buf))
 		}
@@ -452,6 +454,7 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *fuse.ReleaseIn) {
 		fs.unlockAll(c, node(in.NodeId), attr.LockSpec{Owner: in.Fh, Flock: true})
 	}
 	unlocked()
+	fs.trials.end(&f.trial)
 	if !f.direct && f.access != unix.O_WRONLY && c.began.Sub(f.since) > 24*time.Hour {
 		f.NoteRead() // the kernel may have served its reads all the time, and a purge would take it for unused
 	}

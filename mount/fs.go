@@ -56,6 +56,7 @@ type fileSystem struct {
 	pages   pages
 	pins    pins
 	kept    keptPages
+	trials  pageTrials
 	sizes   sizes
 	noACL   withoutACL
 	rings   rings

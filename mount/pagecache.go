@@ -11,9 +11,9 @@ import (
 // The kernel's page cache serves short or repeated reads without a request, and holds mapped pages. A long sequential
 // read gains nothing from it, but pays for page allocation, a second copy, and eight requests per MiB. The mount must
 // choose at open, before it has seen a read. With cache=auto, an O_RDONLY handle uses the page cache unless the node
-// will probably read these bytes only once. The mount assumes that of a file with more than streamBytes, while one
-// process reads it for the first time, or if half the memory cannot hold it. A mapping or a run of short reads proves
-// it wrong (readHabit). With cache=none, only small files and programs use the page cache.
+// will probably read these bytes only once. The mount assumes that while one process reads a file for the first
+// time, unless the file gets a trial (trials.go), or if half the memory cannot hold it. A mapping or a run of short
+// reads proves it wrong (readHabit). With cache=none, only small files and programs use the page cache.
 //
 // A writable handle is direct, because the kernel does not report the first store into a mapped page that is already
 // cached. A file whose writer has died is also read directly, because its data may end before its recorded size.
@@ -28,10 +28,6 @@ import (
 
 // smallFile is the most that the kernel reads into its page cache with one request.
 const smallFile = 128 << 10
-
-// streamBytes is the size above which the first reader of a file counts as a stream. It is a compromise: a first
-// scan by stdio gains from the page cache at any size, and a first read in long steps loses at any size.
-const streamBytes = 120 << 20
 
 // mustCache reports whether the kernel or the options leave no choice for a new handle. A handle that appends is always
 // direct: the kernel cannot know where its bytes land, and would cut them into several requests at the end of a page.
@@ -63,7 +59,9 @@ func (fs *fileSystem) usesPageCache(c *call, f *file, flags uint32) bool {
 		return false
 	case f.kept.users.several.Load() && fs.limited.hasBandwidth(c): // a READ of pages would not wait (debts.go)
 		return false
-	case size <= streamBytes || habit.wantsPages.Load() || f.kept.cached.Load() > 0:
+	case habit.wantsPages.Load() || f.kept.cached.Load() > 0:
+		return true
+	case size <= trialBytes && (habit.read.Load() > 0 || fs.trials.begin(&f.trial, size)):
 		return true
 	case size > host.Memory()/2:
 		return false

@@ -69,19 +69,6 @@ func TestWhichReadsUseThePageCache(t *testing.T) {
 	}
 }
 
-// What other files were read just before does not change the rule.
-func TestManyInputsUseThePageCache(t *testing.T) {
-	a, _ := two(t)
-	for _, name := range "abcd" {
-		path := create(t, a+"/"+string(name))
-		check(t, os.Truncate(path, 100<<20))
-		fd := open(t, path, unix.O_RDONLY)
-		if readInSteps(t, fd, 0, 1, 1<<20); !hasPage(t, fd) {
-			t.Errorf("%c is read directly", name)
-		}
-	}
-}
-
 func TestALargeInputUsesThePageCache(t *testing.T) {
 	a, _ := two(t)
 	const size = 121 << 20
