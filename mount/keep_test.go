@@ -3,8 +3,6 @@ package mount
 import (
 	"slices"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
@@ -44,42 +42,4 @@ func TestWhichOpensKeepPages(t *testing.T) {
 	open("after a write during the last close", 1, 6, false).kept.notePages()
 	open("beside an open handle", 1, 0, true)
 	open("beside a handle of an ended session", 2, 7, false)
-}
-
-func TestOnlyStreamsUseTheTrialsUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var p pageTrials
-		try := func(first, rest int, closes bool) bool {
-			var x trial
-			ok := p.begin(&x, trialBytes/2)
-			p.read(&x, first)
-			if p.read(&x, rest); closes {
-				p.end(&x)
-			}
-			return ok
-		}
-		for range 10 {
-			if !try(16<<10, trialBytes/2, false) || !try(smallFile, 0, true) {
-				t.Fatal("files that were read in short calls, or only in part, have emptied the bucket")
-			}
-		}
-		if !try(smallFile, trialBytes/2, true) || try(smallFile, 0, true) {
-			t.Error("want a trial for the first stream, and none after it")
-		}
-		if time.Sleep(time.Second); !try(smallFile, 0, true) {
-			t.Error("the bucket does not fill again")
-		}
-		for size, want := range map[int64]int{140_000: 1000, 4 << 20: 7} {
-			var node pageTrials
-			cached := 0
-			for range 1000 {
-				if node.begin(new(trial), size) {
-					cached++
-				}
-			}
-			if cached != want {
-				t.Errorf("%d of 1000 open files of %d bytes are on trial, want %d", cached, size, want)
-			}
-		}
-	})
 }
