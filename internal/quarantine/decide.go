@@ -64,6 +64,10 @@ func Decide(k int, forfeited bool, trimmed rfs.Tag, all []Copy) (missing []Copie
 		if len(live) == 0 && Copies(all).has(cs[0].isRepeatedBy) {
 			continue
 		}
+		if !forfeited && len(live) == 0 && cs[0].foldsLive(k, versions[:i]) {
+			v = Hopeless // not Needless, which would discard it: the members may lack a base that nobody knows of
+			break
+		}
 		if !cs.has(Copy.isComplete) {
 			if len(live) == 0 {
 				v = Hopeless // a target on which it is complete may still return
@@ -102,6 +106,23 @@ func Decide(k int, forfeited bool, trimmed rfs.Tag, all []Copy) (missing []Copie
 	}
 	slices.Reverse(missing)
 	return missing, Restorable
+}
+
+// foldsLive reports whether c is a fold, and the members still have all known versions that went into it.
+func (c Copy) foldsLive(k int, below []Copies) (hasLast bool) {
+	for _, cs := range slices.Backward(below) {
+		live := cs.where(Copy.isLive)
+		if len(live) == 0 && cs[0].isAttemptLike(c) {
+			continue
+		}
+		if !live.has(Copy.isComplete) || !live.suffice(k) {
+			return false
+		}
+		if hasLast = hasLast || cs[0].hasClockOf(c); cs[0].Kind() == wire.Full {
+			break
+		}
+	}
+	return hasLast && c.Flags&wire.FlagFold != 0
 }
 
 // isAttemptLike reports whether both are folds up to the same overlay. Their tags are in no order.

@@ -58,6 +58,10 @@ func TestDecide(t *testing.T) {
 		{name: "one session", live: "F1a:0123", kept: "F2a:01", back: "2", want: Restorable},
 		{name: "one keeper", live: "F1b:0123", kept: "F1b:3 O2a:3", back: "2", want: Restorable},
 		{name: "an unsynced overwrite", live: "F1a:0123", kept: "F2a:01", accepted: true},
+		{name: "a fold of a live overlay", live: "O2a:023", kept: "A2a:02", accepted: true},
+		{name: "two folds of a live base and overlay", live: "F1a:0123 O2a:023", kept: "A2a:02 B2a:13", accepted: true},
+		{name: "a fold of a lost base", live: "O2a:023", kept: "A2a:02 F1a:3", accepted: true, back: "2", want: Restorable},
+		{name: "a fold in a forfeited slot", live: "O2a:023", kept: "A2a:02", back: "2", want: Restorable},
 		{name: "an accepted loss", kept: "F2a:01", accepted: true, back: "2", want: Restorable},
 	} {
 		all := append(copies(c.kept, true), copies(c.live, false)...)
