@@ -368,7 +368,8 @@ func testTheClientOfAJobComesBackOnlyToItsOwnSpace(t *testing.T) {
 			s.expire()
 			meanwhile()
 			close(h.over)
-			_, _, err := s.here.StatfsAt(s.ctx, space.Inode)
+			// A query needs no session, and may get its answer just before the client gives the old one up.
+			_, err := s.here.Setattr(s.ctx, space.Inode, attr.SetAttr{Mode: new(uint32(0o700))})
 			return err
 		}
 		if !again {
