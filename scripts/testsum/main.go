@@ -71,6 +71,9 @@ func (s *summary) read(r io.Reader, w io.Writer) error {
 		}
 		s.add(e, w)
 	}
+	for n := range s.output { // a test binary that panics under test2json ends no package
+		s.endPackage(event{Action: "fail", Package: n.pkg}, w)
+	}
 	return lines.Err()
 }
 

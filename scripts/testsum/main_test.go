@@ -49,6 +49,20 @@ go: a word of the go command
 	}
 }
 
+func TestEventsThatBreakOff(t *testing.T) {
+	const events = `{"Action":"pass","Package":"p","Test":"TestA"}
+{"Action":"output","Package":"p","Output":"a word\n"}
+{"Action":"output","Package":"p","Test":"TestB","Output":"panic: test timed out\n"}`
+	var out strings.Builder
+	s := newSummary()
+	if err := s.read(strings.NewReader(events), &out); err != nil {
+		t.Fatal(err)
+	}
+	if s.close(&out) || !strings.Contains(out.String(), "---- p TestB\npanic: test timed out\n") || !strings.Contains(out.String(), "1 packages did") {
+		t.Errorf("the run has passed, or hides the panic:\n%s", &out)
+	}
+}
+
 func TestTheCauseComesFirst(t *testing.T) {
 	cache := t.TempDir()
 	t.Setenv("XDG_CACHE_HOME", cache)
