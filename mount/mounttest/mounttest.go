@@ -311,6 +311,7 @@ func (h *sharedServer) get(t testing.TB) *Server {
 	h.once.Do(func() {
 		h.s, h.err = startServer(h.replicas)
 		if h.s != nil && h.err == nil {
+			h.s.reportHang(t)
 			h.root = h.s.Point(t, "mnt")
 			h.err = h.s.Do(Request{Op: "mount", Dir: h.root, Options: "suid,dev"})
 		}

@@ -6,8 +6,10 @@ ulimit -n 65536
 end() {
 	dmesg >/run/job/dmesg 2>/dev/null
 	echo "$1" >/run/job/rc
-	sync
-	/run/job/busybox poweroff -f
+	sync & # waits for ever if the command has left a mount that hangs
+	sleep 20 &
+	wait -n
+	/run/job/busybox poweroff -n -f
 }
 out=/dev/hvc0 err=/dev/hvc1
 [ "$(uname -m)" != ppc64le ] || out=/dev/hvc1 err=/dev/hvc2 # its console comes first
