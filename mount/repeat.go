@@ -18,8 +18,8 @@ import (
 
 // news are the changes in the replies about a file since the mount last saw what the kernel has.
 type news struct {
-	longer, shorter, access bool
-	count                   uint32 // of replies with changes; 0 if there are none
+	shorter, access bool
+	count           uint32 // of replies with changes; 0 if there are none
 
 	asked  time.Time // when the last request began whose reply is repeated
 	newest [3]uint32 // the permissions in that reply. A slower thread must not put older ones back
@@ -29,7 +29,7 @@ type news struct {
 func (t *toldSize) noteNews(size int64, access [3]uint32) {
 	n, differs := &t.news, t.access != access && t.access != [3]uint32{}
 	if differs || size != t.size {
-		n.longer, n.shorter, n.access = n.longer || size > t.size, n.shorter || size < t.size, n.access || differs
+		n.shorter, n.access = n.shorter || size < t.size, n.access || differs
 		n.count++
 	}
 }
@@ -37,10 +37,8 @@ func (t *toldSize) noteNews(size int64, access [3]uint32) {
 // A lastChange is the last call on this node that has changed a file's bytes or size, while the file is open.
 type lastChange struct {
 	thread atomic.Uint32
-	at     atomic.Int64 // in nanoseconds since mountsBegan
+	at     atomic.Int64 // in nanoseconds since the start of this process
 }
-
-var mountsBegan = time.Now()
 
 // begin notes the start of such a request. The caller passes the result to note at its end.
 func (l *lastChange) begin(thread uint32) uint32 {
@@ -50,13 +48,13 @@ func (l *lastChange) begin(thread uint32) uint32 {
 
 func (l *lastChange) note(thread uint32) {
 	l.thread.Store(thread)
-	l.at.Store(int64(time.Since(mountsBegan)))
+	l.at.Store(int64(time.Since(started)))
 }
 
 // mayOverlap reports whether the call may return during a request of the thread.
 func (l *lastChange) mayOverlap(thread uint32) bool {
 	last := l.thread.Load()
-	return last != 0 && last != thread && time.Since(mountsBegan)-time.Duration(l.at.Load()) < crowdTime
+	return last != 0 && last != thread && time.Since(started)-time.Duration(l.at.Load()) < crowdTime
 }
 
 // mayMiss reports whether the kernel may lack news after a reply with a to the thread. sizes.tell has seen that reply.
