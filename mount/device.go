@@ -40,6 +40,7 @@ type device struct {
 	agreed      handover.Device
 	retriever   retriever
 	hold        hold
+	notifying   notifications
 	records     *records // nil without a journal, as requests is
 	requests    *journal.Requests
 	workerPool
@@ -175,6 +176,8 @@ func (d *device) store(ino uint64, off int64) {
 	m.head.Length, m.head.Status = uint32(size+1), -fuse.NOTIFY_STORE_CACHE
 	m.body = fuse.NotifyStoreOut{Nodeid: ino, Offset: uint64(off), Size: 1}
 	parts := [...]unix.Iovec{{Base: (*byte)(unsafe.Pointer(&m)), Len: uint64(size)}, {Len: 1}}
+	d.notifying.begin()
+	defer d.notifying.end()
 	_ = d.wait.Control(func(fd uintptr) { // ENOENT: the kernel has forgotten the inode
 		_, _, _ = unix.Syscall(unix.SYS_WRITEV, fd, uintptr(unsafe.Pointer(&parts)), uintptr(len(parts)))
 	})
@@ -183,6 +186,8 @@ func (d *device) store(ino uint64, off int64) {
 // notify sends a notification to the kernel, and fails if the device is closed. It avoids os.File.Write, whose lock
 // would make notifications wait for each other.
 func (d *device) notify(m []byte) (err error) {
+	d.notifying.begin()
+	defer d.notifying.end()
 	closed := d.wait.Control(func(fd uintptr) { _, err = unix.Write(int(fd), m) })
 	return cmp.Or(closed, err)
 }

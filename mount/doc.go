@@ -51,6 +51,7 @@
 //	mount.go                         Mount, Unmount, and the wiring of all parts
 //	options.go remount.go            the mount options
 //	point.go detach.go root.go       the mount point; mounting a subdirectory
+//	dying.go                         freeing an unmount that waits for read-ahead
 //	watchdog.go                      freeing the programs of a mount whose process has died
 //	handover.go takeover.go          passing a running mount to a new process
 //	hold.go tables.go                the requests and the state that pass

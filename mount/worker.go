@@ -86,7 +86,7 @@ func (d *device) work() {
 			return
 		}
 	}
-	if !errors.Is(w.err, unix.ENODEV) {
+	if !errors.Is(w.err, unix.ENODEV) && !errors.Is(w.err, unix.ECONNABORTED) { // the latter: it ended during the read
 		d.log.Error("the mount has ended: no request can be read", "err", w.err)
 	}
 	d.mu.Lock()

@@ -37,7 +37,7 @@ if [ "$2" = twin ]; then # as in test/internal/twin/site.go
 	read -ra flags <<<"-test.run=${RIG_RUN:-TestTwin} -bin /run -sites 1 -shrink 0 -without crowd ${TWIN:--seeds 2}" # a crowd takes minutes
 else
 	pool='' meta='' disk=''
-	flags=(-test.run="${RIG_RUN:-Map|Mmap|InAPage|TestPages[AO]|nPages|PageCache|Cached|Append|Records|NodesTrunc|NewAttr|Failed|KernelLearns|SetID}"
+	flags=(-test.run="${RIG_RUN:-Map|Mmap|InAPage|TestPages[AO]|nPages|PageCache|Cached|Append|Records|NodesTrunc|NewAttr|Failed|KernelLearns|SetID|StuckRead}"
 		-test.skip="${RIG_SKIP:-}")
 fi
 ip link set lo up
