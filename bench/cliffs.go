@@ -21,7 +21,7 @@ func (o MountOptions) cliffJobs() []job {
 		{name: "checkpoints: read x64", run: append(args, "--rw=read").bytes, remount: true, needs: "checkpoints: write"},
 		{name: first, run: again.step("result new"), remount: true},
 		{name: "rerun: O_TRUNC x4", run: again.step("result over"), remount: true, needs: first},
-		{name: "rerun: rename x4", run: again.step("result replace"), remount: true, needs: first},
+		{name: "rerun: rename x4", run: again.step("result replace"), remount: true, needs: first, background: freeAfter},
 		{name: made, run: crowd.step("hard make"), clients: 2},
 		{name: "one directory: remove x4", run: crowd.step("hard remove"), clients: 2, needs: made},
 	}

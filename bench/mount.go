@@ -78,6 +78,10 @@ type job struct {
 	dirs       bool   // it makes directories, which null FUSE does not have
 }
 
+// freeAfter is the time after a rename within which rfs begins to delete the replaced file. The client keeps that open
+// for 2 s, the leader asks for a flush within 2 s, and the targets flush within 5 s.
+const freeAfter = 10 * time.Second
+
 // ioThreads is the number of threads of the random jobs.
 const ioThreads = 16
 

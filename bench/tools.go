@@ -26,7 +26,11 @@ func (o MountOptions) toolJobs() []job {
 		{"cp -r", "cp -r tree copy"}, {"cp -r over the copy", "cp -r tree/. copy"}, {"ls -lR", "ls -lR tree >/dev/null"}, {"chmod -R", "chmod -R go-r tree"},
 		{"sed -i", "find tree -type f -exec sed -i s/a/b/ {} +"}, {"rm -r", "rm -r tree"},
 	} {
-		list = append(list, job{name: "tree: " + tool[0], run: tree.shell(tool[1]), remount: true, dirs: true, needs: made})
+		j := job{name: "tree: " + tool[0], run: tree.shell(tool[1]), remount: true, dirs: true, needs: made}
+		if tool[0] == "sed -i" {
+			j.background = freeAfter
+		}
+		list = append(list, j)
 	}
 	lines, files := &workers{count: 1 << 20, procs: 1, limit: o.Limit}, &workers{count: o.Files, procs: 1, limit: o.Limit}
 	return append(list,
