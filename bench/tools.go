@@ -22,15 +22,21 @@ func (o MountOptions) toolJobs() []job {
 	const made = "tree: make x1"
 	tree := &workers{count: o.Files, procs: 1, limit: o.Limit}
 	list := []job{{name: made, run: tree.step("tree make"), dirs: true}}
-	for _, tool := range [][2]string{
-		{"cp -r", "cp -r tree copy"}, {"cp -r over the copy", "cp -r tree/. copy"}, {"ls -lR", "ls -lR tree >/dev/null"}, {"chmod -R", "chmod -R go-r tree"},
-		{"sed -i", "find tree -type f -exec sed -i s/a/b/ {} +"}, {"rm -r", "rm -r tree"},
+	for _, tool := range []struct {
+		name, command string
+		background    time.Duration
+	}{
+		{"cp -r", "cp -r tree copy", 0},
+		{"cp -r over the copy", "cp -r tree/. copy", 0},
+		{"ls -lR", "ls -lR tree >/dev/null", 0},
+		{"chmod -R", "chmod -R go-r tree", 0},
+		{"sed -i", "find tree -type f -exec sed -i s/a/b/ {} +", freeAfter},
+		{"rm -r", "rm -r tree", 0},
 	} {
-		j := job{name: "tree: " + tool[0], run: tree.shell(tool[1]), remount: true, dirs: true, needs: made}
-		if tool[0] == "sed -i" {
-			j.background = freeAfter
-		}
-		list = append(list, j)
+		list = append(list, job{
+			name: "tree: " + tool.name, run: tree.shell(tool.command), remount: true, dirs: true, needs: made,
+			background: tool.background,
+		})
 	}
 	lines, files := &workers{count: 1 << 20, procs: 1, limit: o.Limit}, &workers{count: o.Files, procs: 1, limit: o.Limit}
 	return append(list,

@@ -2,10 +2,7 @@ package mount
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"runtime"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -79,8 +76,7 @@ func (s *Server) abortIfDying() {
 		return
 	}
 	if err == nil {
-		_, err = abort.WriteString("1")
-		err = errors.Join(err, abort.Close())
+		err = abortThrough(abort)
 	}
 	if err != nil {
 		s.cfg.Log.Warn("the unmount waits for read-ahead, and may hang: mount fusectl on /sys/fs/fuse/connections", "point", s.point, "err", err)
@@ -89,7 +85,6 @@ func (s *Server) abortIfDying() {
 
 // isDetached reports whether the mount is known to have left the tree.
 func (s *Server) isDetached() bool {
-	all, err := host.ReadMounts(host.MountTable)
-	device := fmt.Sprintf("%d:%d", unix.Major(s.number), unix.Minor(s.number))
-	return err == nil && s.number != 0 && !slices.ContainsFunc(all, func(m host.Mount) bool { return m.Device == device })
+	view, err := host.ViewOf(host.MountTable, s.number)
+	return err == nil && s.number != 0 && view.Type == ""
 }

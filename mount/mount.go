@@ -308,7 +308,12 @@ func abortConnection(number string) error {
 	if err != nil {
 		return err
 	}
-	_, err = f.WriteString("1")
+	return abortThrough(f)
+}
+
+// abortThrough writes to a connection's file "abort", and closes it.
+func abortThrough(f *os.File) error {
+	_, err := f.WriteString("1")
 	return errors.Join(err, f.Close())
 }
 
