@@ -143,6 +143,7 @@ func (ino *inode) beginChange(ctx context.Context, c change) error {
 	ino.mu.Lock()
 	shared, torn, end := !ino.grants.Cached(), ino.isTorn(), ino.filled.Known().End
 	keepsEnd := ino.repair.keepsEnd(c)
+	ino.endAhead()
 	ino.mu.Unlock()
 	err := ino.fits(c.off, c.n)
 	switch {

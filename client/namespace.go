@@ -255,7 +255,13 @@ func (fs *FS) Statfs(ctx context.Context) (attr.Statfs, error) {
 // then blocks until it gets the lock or ctx ends, regardless of Config.Soft. The next holder sees all earlier writes,
 // because a read on any client sees every write that has returned.
 func (fs *FS) Lock(ctx context.Context, id rfs.InodeID, spec attr.LockSpec, wait bool) error {
-	return fs.meta.Lock(ctx, id, spec, wait)
+	err := fs.meta.Lock(ctx, id, spec, wait)
+	if ino := fs.lookupOpen(id); ino != nil && spec.Type != attr.Unlock {
+		ino.mu.Lock()
+		defer ino.mu.Unlock()
+		ino.endAhead()
+	}
+	return err
 }
 
 // TestLock returns another owner's lock that conflicts with spec, or nil.

@@ -23,6 +23,11 @@ type readStart struct {
 func (st *fileState) beginRead() readStart {
 	st.mu.Lock()
 	defer st.mu.Unlock()
+	return st.readStart()
+}
+
+// readStart is beginRead for a caller that holds mu.
+func (st *fileState) readStart() readStart {
 	return readStart{st.size.Change(), st.size.Cuts(), st.grants.Number, st.size.Now(), st.extents.Version, st.stripes()}
 }
 
@@ -48,6 +53,11 @@ func (st *fileState) cachedSince(since readStart) bool {
 func (st *fileState) shrankSince(since readStart) bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
+	return st.hasShrunk(since)
+}
+
+// hasShrunk is shrankSince for a caller that holds mu.
+func (st *fileState) hasShrunk(since readStart) bool {
 	return st.size.Shrunk() > since.change || st.size.Cuts() != since.cuts ||
 		st.stripes() != since.own // the old object may be gone
 }

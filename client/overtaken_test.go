@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"rfs/client"
+	"rfs/node"
 	"rfs/raftmeta/metatest"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -30,13 +32,13 @@ func TestATruncationOvertakesARead(t *testing.T) {
 	}
 }
 
-func testATruncationOvertakesARead(t *testing.T, packed, sameClient bool, anew string) {
-	d := newCluster(t)
+// overtakable returns a client that calls the function in meanwhile before its next READ.
+func overtakable(t *testing.T, d *node.DevCluster) (_ *client.FS, meanwhile *atomic.Pointer[func()]) {
 	c, err := d.Connect()
 	if err != nil {
 		t.Fatal(err)
 	}
-	var meanwhile atomic.Pointer[func()]
+	meanwhile = new(atomic.Pointer[func()])
 	tap := metatest.Tap(c.Transport, func(_ transport.Addr, call metatest.Call) metatest.Call {
 		return func(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
 			if op == wire.OpRead {
@@ -56,6 +58,12 @@ func testATruncationOvertakesARead(t *testing.T, packed, sameClient bool, anew s
 			t.Error(err)
 		}
 	})
+	return reader, meanwhile
+}
+
+func testATruncationOvertakesARead(t *testing.T, packed, sameClient bool, anew string) {
+	d := newCluster(t)
+	reader, meanwhile := overtakable(t, d)
 	writer := reader
 	if !sameClient {
 		writer = newClient(t, d)
@@ -72,4 +80,22 @@ func testATruncationOvertakesARead(t *testing.T, packed, sameClient bool, anew s
 	if n, err := f.ReadAt(t.Context(), p, 0); !errors.Is(err, io.EOF) || string(p[:n]) != anew {
 		t.Errorf("read %d bytes, %.20q: %v", n, p[:n], err)
 	}
+}
+
+// The truncation waits for the recall of the pages only for a second, and the recall for the read.
+func TestATruncationOvertakesAReadOfLeasedPages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newCluster(t)
+		reader, meanwhile := overtakable(t, d)
+		w := createFile(t, newClient(t, d), "/f")
+		writeAt(t, w, bytes.Repeat([]byte("x"), 3*4096), 0)
+		mustSync(t, w)
+		r := openPath(t, reader, "/f", client.OpenRead)
+		meanwhile.Store(new(func() { metatest.OK(t, w.Truncate(t.Context(), 100)) }))
+		n, pages, err := r.LeasePages(t.Context(), make([]byte, 4096), 0, nil)
+		if n != 100 || !errors.Is(err, io.EOF) || pages.Recalled() == nil {
+			t.Errorf("read %d bytes: %v", n, err)
+		}
+		pages.Dropped()
+	})
 }

@@ -18,7 +18,7 @@ import (
 // From cluster version 9 on, a kernel may keep pages of a shared file until another client changes their bytes.
 // internal/grant/pages.go has the rules, and this file has a client's two roles:
 //
-//	reader   leasePages    lists the pages, and asks the leader. The read follows
+//	reader   leasePages    lists the pages, and asks the leader unless they are leased ahead (pagesahead.go)
 //	         pagesWanted   another client has changed some of them: the answer waits until they are dropped
 //	writer   outdate       names bytes that have reached the targets to the leader, in the background
 //	         await         waits for the leader's answer, before write(2) returns
@@ -31,6 +31,15 @@ type pageLease struct {
 	grant.Span
 	recalled, dropped chan struct{}
 	recall            sync.Once
+	ahead             *aheadLease
+}
+
+// aheadLease returns nil if l is nil.
+func (l *pageLease) aheadLease() *aheadLease {
+	if l == nil {
+		return nil
+	}
+	return l.ahead
 }
 
 // pageLeases lists the page leases of a file.
@@ -102,15 +111,30 @@ func (ino *inode) leasePages(ctx context.Context, x grant.Span) (l *pageLease, _
 	if fs := ino.fs; fs.complete && fs.Map().Has(placement.Version9) && !fs.cfg.NoCache && !ino.grants.GivenUp {
 		l = ino.pages.leases.add(x)
 	}
-	if ino.mu.Unlock(); l == nil {
-		return nil, nil
+	var ask grant.Span
+	if l != nil {
+		l.ahead, ask = ino.leaseAhead(x)
 	}
-	_, lease, err := ino.ranges.askLease(ctx, attr.RangeUse{Range: attr.Range(x), Keep: true})
+	if ino.mu.Unlock(); ask == (grant.Span{}) {
+		return l, nil
+	}
+	a, lease, err := ino.ranges.askLease(ctx, attr.RangeUse{Range: attr.Range(ask), Keep: true})
 	if err != nil || !lease.Keep {
-		ino.pages.leases.remove(l)
+		ino.endPageLease(l)
 		return nil, err
 	}
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	l.ahead.end = max(l.ahead.end, min(ask.To, a.Size))
 	return l, nil
+}
+
+func (ino *inode) endPageLease(l *pageLease) {
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	if ino.pages.leases.remove(l); ino.pages.leases.isEmpty() {
+		ino.endAhead()
+	}
 }
 
 // pagesWanted implements attr.Events.PagesWanted.
@@ -119,6 +143,11 @@ func (fs *FS) pagesWanted(id rfs.InodeID, x attr.Range) (others bool) {
 	if ino == nil {
 		return false
 	}
+	ino.mu.Lock()
+	if a := ino.pages.ahead; a != nil && a.asked.Meets(grant.Span(x)) {
+		ino.endAhead()
+	}
+	ino.mu.Unlock()
 	ino.pages.leases.recall(fs.ctx, grant.Span(x))
 	return !ino.pages.leases.isEmpty()
 }

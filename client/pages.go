@@ -86,7 +86,7 @@ func (f *File) readForKernel(ctx context.Context, p []byte, off int64, aside fun
 	}
 	for {
 		pages.notes = f.ino.stripes().NewPages(pages.lease == nil)
-		if n, err = f.readPages(ctx, p, off, pages.notes); !errors.Is(err, errMoved) {
+		if n, err = f.readPages(ctx, p, off, pages); !errors.Is(err, errMoved) {
 			break
 		}
 		pages.notes.Dropped()
@@ -115,7 +115,7 @@ func (f *File) readInTurns(ctx context.Context, p []byte, off int64) (n int, err
 
 // readPages reads a file that other clients write. The kernel caches whole pages, so it also returns non-zero bytes
 // beyond the file's end, which a write under way may have put there.
-func (f *File) readPages(ctx context.Context, p []byte, off int64, pages *stripeio.Pages) (n int, err error) {
+func (f *File) readPages(ctx context.Context, p []byte, off int64, pages *Pages) (n int, err error) {
 	ino := f.ino
 	ctx, done := ino.fs.work.Call(ctx)
 	defer done()
@@ -145,8 +145,9 @@ func (f *File) readPages(ctx context.Context, p []byte, off int64, pages *stripe
 }
 
 // readThenSize reads p and returns the file's size after that. It reads again if zeros in p may be from a time when
-// the file ended before them. It fails with errMoved if the file's object or extents have changed.
-func (f *File) readThenSize(ctx context.Context, p []byte, off int64, pages *stripeio.Pages) (int64, error) {
+// the file ended before them. It fails with errMoved if the file's object or extents have changed. For leased bytes
+// that no truncation can have touched, it returns their end instead of the size, and saves the request.
+func (f *File) readThenSize(ctx context.Context, p []byte, off int64, pages *Pages) (int64, error) {
 	ino, end := f.ino, off+int64(len(p))
 	for {
 		since := ino.beginRead()
@@ -156,18 +157,21 @@ func (f *File) readThenSize(ctx context.Context, p []byte, off int64, pages *str
 		}
 		whole := p[:max(gap-off, 0)]
 		clear(p[len(whole):])
-		failed := f.readStripes(ctx, whole, off, pages, zerocopy.Dest{})
+		leased, failed := f.readLeased(ctx, whole, off, pages)
 		if failed != nil && !errors.Is(failed, stripeio.ErrAbsent) {
 			return 0, failed
 		}
-		size, err := ino.ranges.sizeForRead(ctx, off, end)
+		size := end
+		if !leased || looksCut(ino.layout, p, off, failed) {
+			size, err = ino.ranges.sizeForRead(ctx, off, end)
+		}
 		if err == nil {
 			size, err = ino.repair.readableSize(ctx, size)
 		}
 		if err != nil {
 			return 0, err
 		}
-		if now := ino.beginRead(); now.version != since.version || now.own != pages.Object() {
+		if now := ino.beginRead(); now.version != since.version || now.own != pages.notes.Object() {
 			return 0, errMoved
 		}
 		changed := ino.shrankSince(since) || min(since.size, gap) < min(size, end)
@@ -190,7 +194,7 @@ func (pg *Pages) Recalled() <-chan struct{} {
 // queued behind another one. No READ for these pages may follow.
 func (pg *Pages) Dropped() {
 	if pg.notes.Dropped(); pg.lease != nil {
-		pg.ino.pages.leases.remove(pg.lease)
+		pg.ino.endPageLease(pg.lease)
 	}
 	pg.ino.lease.endUse() // ends the use that ReadPages began: until now the client had to keep the file
 }
@@ -198,6 +202,7 @@ func (pg *Pages) Dropped() {
 // kernelPages holds the state of a file's cached pages that recalls, reads and the mount share.
 type kernelPages struct {
 	leases  pageLeases
+	ahead   *aheadLease                   // guarded by the inode's mu; may be nil
 	reader  atomic.Pointer[File]          // see readInTurns
 	awaited atomic.Bool                   // another client's write has had to wait for the pages
 	dropped atomic.Pointer[chan struct{}] // see beginDrop

@@ -15,6 +15,7 @@ import (
 	"rfs/client"
 	"rfs/internal/base/pause"
 	"rfs/placement"
+	"rfs/raftmeta/attr"
 )
 
 const pageSize = rfs.BlockSize
@@ -107,17 +108,122 @@ func TestLeasedPagesAreNeverStale(t *testing.T) {
 					}
 				})
 			}
-			for _, d := range s.c.metas {
-				time.Sleep(time.Second)
-				s.c.crash(d, s.c.rand(1))
-				time.Sleep(3 * time.Second)
-				s.c.startMeta(d)
-			}
+			s.crashReplicasInTurn()
 			cancel()
 			if all.Wait(); hits.Load() < 1000 {
 				t.Errorf("seed %d: the kernels have answered only %d reads", seed, hits.Load())
 			}
 		})
+	}
+}
+
+// A kernel goes through the old bytes of a growing file in as few round trips as through a file at rest.
+func TestOldBytesOfAGrowingFileAreReadAhead(t *testing.T) {
+	tellSeed(t, 1, placement.Newest, func(s *story) {
+		ctx, cancel := context.WithCancel(s.ctx)
+		defer cancel()
+		const pages = 400
+		a, b, want := s.actor("a"), s.actor("b"), letters(pages*pageSize)
+		a.put("f", want)
+		w, r := a.open("f", client.OpenWrite), b.open("f", client.OpenRead)
+		waits := 0
+		for i := range pages {
+			if i%20 == 0 {
+				_, _, err := w.Append(ctx, []byte("line\n"))
+				s.must(err)
+			}
+			time.Sleep(time.Millisecond)
+			began := time.Now()
+			if p := s.leasePage(ctx, r, i); p.dropped.Load() || !bytes.Equal(p.bytes[:], want[i*pageSize:][:pageSize]) {
+				t.Fatalf("page %d has no lease, or wrong bytes", i)
+			}
+			if time.Since(began) > 0 {
+				waits++
+			}
+		}
+		if waits > pages/20 {
+			t.Errorf("%d of %d reads have waited", waits, pages)
+		}
+	})
+}
+
+func TestAChangeEndsTheReadAheadOfPages(t *testing.T) {
+	tellSeed(t, 1, placement.Newest, func(s *story) {
+		ctx, cancel := context.WithCancel(s.ctx)
+		defer cancel()
+		const next, at = 8, 8 * pageSize
+		a, b, x, old := s.actor("a"), s.actor("b"), []byte("!"), letters(40*pageSize)
+		write := func(f *client.File) error { _, err := f.WriteAt(ctx, x, at); return err }
+		for name, c := range map[string]struct {
+			want   byte
+			change func(f *client.File) error
+		}{
+			"write":    {'!', write},
+			"own":      {'!', func(*client.File) error { return write(b.open("own", client.OpenWrite)) }},
+			"truncate": {0, func(f *client.File) error { return f.Truncate(ctx, at) }},
+			"punch":    {0, func(f *client.File) error { return f.Punch(ctx, at, 1) }},
+			"snapshot": {'!', func(f *client.File) error { s.snapshot("s"); return write(f) }},
+			"lock": {old[at], func(f *client.File) error { // it may overtake the recall of a store
+				return b.Lock(ctx, f.Inode(), attr.LockSpec{Owner: 1, Flock: true, Type: attr.ReadLock}, true)
+			}},
+		} {
+			a.put(name, old)
+			w, r, hits := a.open(name, client.OpenWrite), b.open(name, client.OpenRead), b.Stats().ReadAheadHits
+			for i := range next {
+				s.leasePage(ctx, r, i)
+			}
+			s.must(c.change(w))
+			before := b.Stats().ReadAheadHits
+			got := s.leasePage(ctx, r, next).bytes[0]
+			if after := b.Stats().ReadAheadHits; got != c.want || before == hits || after != before {
+				t.Errorf("%s: got %q, want %q; %d hits before the change, and %d after it", name, got, c.want, before-hits, after-before)
+			}
+		}
+	})
+}
+
+// A kernel goes through a file again and again, while a writer counts in its pages and replicas crash.
+func TestPagesThatAreReadAheadAreNeverStale(t *testing.T) {
+	for _, seed := range variants[uint64](1, 2, 3) {
+		tellSeed(t, seed, placement.Newest, func(s *story) {
+			ctx, cancel := context.WithCancel(s.ctx)
+			var written [48]atomic.Uint32
+			a, b := s.actor("a"), s.actor("b")
+			a.put("f", bytes.Repeat(append(make([]byte, 4), letters(pageSize-4)...), len(written)))
+			w, r := a.open("f", client.OpenWrite), b.open("f", client.OpenRead)
+			var all sync.WaitGroup
+			all.Go(func() {
+				for rng := s.c.rand(10); pause.For(ctx, millis(rng, oneOf(rng, 20, 600))); {
+					i := rng.IntN(len(written))
+					if _, err := w.WriteAt(s.ctx, binary.BigEndian.AppendUint32(nil, written[i].Load()+1), int64(i)*pageSize); err != nil {
+						t.Error(err)
+					}
+					written[i].Add(1)
+				}
+			})
+			all.Go(func() {
+				for i := 0; pause.For(ctx, 5*time.Millisecond) && !t.Failed(); i = (i + 1) % len(written) {
+					least := written[i].Load()
+					if got := binary.BigEndian.Uint32(s.leasePage(ctx, r, i).bytes[:]); got < least {
+						t.Errorf("seed %d: page %d shows %d after write %d", seed, i, got, least)
+					}
+				}
+			})
+			s.crashReplicasInTurn()
+			cancel()
+			if all.Wait(); b.Stats().ReadAheadHits < 500 {
+				t.Errorf("seed %d: only %d pages were read ahead", seed, b.Stats().ReadAheadHits)
+			}
+		})
+	}
+}
+
+func (s *story) crashReplicasInTurn() {
+	for _, d := range s.c.metas {
+		time.Sleep(time.Second)
+		s.c.crash(d, s.c.rand(1))
+		time.Sleep(3 * time.Second)
+		s.c.startMeta(d)
 	}
 }
 
