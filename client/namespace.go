@@ -257,9 +257,7 @@ func (fs *FS) Statfs(ctx context.Context) (attr.Statfs, error) {
 func (fs *FS) Lock(ctx context.Context, id rfs.InodeID, spec attr.LockSpec, wait bool) error {
 	err := fs.meta.Lock(ctx, id, spec, wait)
 	if ino := fs.lookupOpen(id); ino != nil && spec.Type != attr.Unlock {
-		ino.mu.Lock()
-		defer ino.mu.Unlock()
-		ino.endAhead()
+		ino.recallAhead(grant.Whole)
 	}
 	return err
 }

@@ -143,11 +143,7 @@ func (fs *FS) pagesWanted(id rfs.InodeID, x attr.Range) (others bool) {
 	if ino == nil {
 		return false
 	}
-	ino.mu.Lock()
-	if a := ino.pages.ahead; a != nil && a.asked.Meets(grant.Span(x)) {
-		ino.endAhead()
-	}
-	ino.mu.Unlock()
+	ino.recallAhead(grant.Span(x))
 	ino.pages.leases.recall(fs.ctx, grant.Span(x))
 	return !ino.pages.leases.isEmpty()
 }

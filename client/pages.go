@@ -202,10 +202,13 @@ func (pg *Pages) Dropped() {
 // kernelPages holds the state of a file's cached pages that recalls, reads and the mount share.
 type kernelPages struct {
 	leases  pageLeases
-	ahead   *aheadLease                   // guarded by the inode's mu; may be nil
 	reader  atomic.Pointer[File]          // see readInTurns
 	awaited atomic.Bool                   // another client's write has had to wait for the pages
 	dropped atomic.Pointer[chan struct{}] // see beginDrop
+
+	// The inode's mu guards these.
+	ahead    *aheadLease // may be nil
+	recalled time.Time   // when recallAhead last ended one
 }
 
 func (k *kernelPages) setAwaited()              { k.awaited.Store(true) }

@@ -13,26 +13,32 @@ import (
 // A kernel that goes through a shared file gets a page lease that reaches beyond its reads. Within that lease a read
 // needs no request to the leader, and the client reads ahead as in a file that nobody writes.
 //
-// The lease ahead grows with the bytes that were read under it, because it keeps writers from leasing their ranges. It
-// ends with a recall that meets it, with the last of the file's pages, and with a change or a lock of this client. A
-// store through a mapping does not wait for its recall, so the next holder of a lock must not trust the lease.
+// The lease reaches no further than the kernel has read under it, for two reasons. It keeps writers from leasing their
+// ranges. And a change cuts the leader's span in two, of which the part with the kernel's pages must be the longer.
+//
+// The lease ends with a recall that meets it, with the last of the file's pages, and with a change or a lock of this
+// client. A store through a mapping does not wait for its recall, so the next holder of a lock must not trust the lease.
 
 const (
-	// The lease reaches aheadFactor times as far as the kernel has read, within these limits.
-	aheadFactor, leastAhead, mostAhead = 8, 1 << 20, 256 << 20
+	// leastAhead and mostAhead limit the reach.
+	leastAhead, mostAhead = 256 << 10, 64 << 20
 	// aheadTime bounds the age of bytes that were read ahead, since some changes recall nothing.
-	aheadTime = time.Second
+	aheadTime = 10 * time.Second
+	// aheadPause is how long leases do not reach ahead after a recall or a lock, because more may follow.
+	aheadPause = time.Second
 )
 
-// An aheadLease is the part of the session's page lease that began with one read and went on without a gap. The file's
-// mu guards it.
+// An aheadLease is one span that contains the latest reads of a file's pages, like the span that the leader keeps. The
+// file's mu guards it.
 //
 // Invariants:
 //   - asked is set before the leader hears of it, so no recall can miss it.
+//   - asked.From never changes, because the stream may fetch bytes before it.
 //   - A file has one only while it has a pageLease. Those keep the file in use, and tell a new leader of the lease.
 type aheadLease struct {
 	asked  grant.Span
 	end    int64 // the bytes from asked.From to here are leased, and lay within the file then
+	read   int64 // bytes that the kernel has asked for
 	since  readStart
 	began  time.Time
 	stream cache.Stream
@@ -42,19 +48,40 @@ type aheadLease struct {
 // x is leased already. mu is held.
 func (ino *inode) leaseAhead(x grant.Span) (a *aheadLease, ask grant.Span) {
 	a = ino.pages.ahead
-	switch {
-	case !ino.isAheadValid(a) || x.From < a.asked.From || x.From > a.asked.To:
-		ino.endAhead()
-		a = &aheadLease{asked: x, end: x.From, since: ino.readStart(), began: time.Now()}
-		a.stream.Init(ino.buffers)
-		ino.pages.ahead = a
-	case x.To <= a.end:
-		return a, grant.Span{}
-	default: // a span beyond the end of the file would recall the lease of an appender
-		reach := max(aheadFactor*min(x.To-a.asked.From, mostAhead/aheadFactor), leastAhead)
-		a.asked.To = max(a.asked.To, x.To+min(reach, max(ino.size.Now()-x.To, 0)))
+	if !ino.isAheadValid(a) {
+		a = ino.beginAhead(x)
+	} else if x.From < a.asked.From {
+		a = ino.beginAhead(x.Join(a.asked))
 	}
+	goesOn := a.read > 0 && x.From <= a.asked.To
+	if a.read += x.To - x.From; x.To <= a.end {
+		return a, grant.Span{}
+	}
+	if goesOn && time.Since(ino.pages.recalled) > aheadPause {
+		// A span beyond the end of the file would recall the lease of an appender.
+		x.To += min(max(a.read, leastAhead), mostAhead, max(ino.size.Now()-x.To, 0))
+	}
+	a.asked = a.asked.Join(x)
 	return a, a.asked
+}
+
+// beginAhead replaces the lease ahead. mu is held.
+func (ino *inode) beginAhead(x grant.Span) *aheadLease {
+	ino.endAhead()
+	a := &aheadLease{asked: x, end: x.From, since: ino.readStart(), began: time.Now()}
+	a.stream.Init(ino.buffers)
+	ino.pages.ahead = a
+	return a
+}
+
+// recallAhead ends the lease ahead if it meets x.
+func (ino *inode) recallAhead(x grant.Span) {
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	if a := ino.pages.ahead; a != nil && a.asked.Meets(x) {
+		ino.endAhead()
+		ino.pages.recalled = time.Now()
+	}
 }
 
 // isAheadValid reports whether a is still the file's lease ahead. mu is held.

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -143,6 +144,28 @@ func TestOldBytesOfAGrowingFileAreReadAhead(t *testing.T) {
 		}
 		if waits > pages/20 {
 			t.Errorf("%d of %d reads have waited", waits, pages)
+		}
+	})
+}
+
+// Each of two ranks goes through its own part of a file, and a writer begins a little beyond them.
+func TestAWriterAheadOfAReaderLeavesItsPages(t *testing.T) {
+	tellSeed(t, 1, placement.Newest, func(s *story) {
+		ctx, cancel := context.WithCancel(s.ctx)
+		defer cancel()
+		const part = 100
+		a, b := s.actor("a"), s.actor("b")
+		a.put("f", letters(12*part*pageSize))
+		w, r := a.open("f", client.OpenWrite), b.open("f", client.OpenRead)
+		var pages []*leasedPage
+		for i := range part {
+			pages = append(pages, s.leasePage(ctx, r, i), s.leasePage(ctx, r, part+i))
+		}
+		_, err := w.WriteAt(ctx, []byte("!"), (2*part+1)*pageSize)
+		s.must(err)
+		dropped := slices.ContainsFunc(pages, func(p *leasedPage) bool { return p.dropped.Load() })
+		if hits := b.Stats().ReadAheadHits; dropped || hits < 2*part*8/10 {
+			t.Errorf("pages were dropped: %v; %d were read ahead", dropped, hits)
 		}
 	})
 }
