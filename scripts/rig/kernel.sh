@@ -69,7 +69,8 @@ for step in 'rfsd cluster init --config rfsd.toml' "rfs --config client.toml poo
 done
 as=()
 [ "$arch" != amd64 ] || as=(setpriv --bounding-set -sys_resource)
-# The share has no cache, so the guest runs copies of the programs.
+# The share has no cache, so the guest runs copies of the programs. The logs that a failed test keeps end with the guest.
+run='uname -rm >&2; cp guest/* /run; cd /run; "$@" 2>&1 || { find ~/.cache/rfs/logs -type f -exec tail -v -n 40 {} + >&2; exit 1; }'
 RFS_TEST_CLUSTER=$PWD/client.toml RIG_NET=1 TMPDIR=/dev/shm "$here/rig" -b qemu -m 4096 -w "$PWD" \
-	bash -ec "$disk"'uname -rm >&2; cp guest/* /run; cd /run; exec "$@" 2>&1' - \
+	bash -ec "$disk$run" - \
 	"${as[@]}" "/run/$2.test" -test.v=test2json -test.timeout=$((${RIG_TIMEOUT:-900} - 60))s "${flags[@]}"
