@@ -1,6 +1,8 @@
 package dircache
 
 import (
+	"time"
+
 	"rfs"
 	"rfs/raftmeta/attr"
 )
@@ -69,6 +71,9 @@ func (d *localDir) edited() {
 func (d *localDir) changedHere(names bool) {
 	d.done++
 	d.kept.restart()
+	if d.joint != nil {
+		d.joint.burst.last = time.Now()
+	}
 	if names {
 		d.edited()
 	}

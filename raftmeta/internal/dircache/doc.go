@@ -50,7 +50,7 @@
 //	fetcher     fetches single names and attributes
 //	Quota       reserves files and bytes in accounts that have limits
 //	Sender      sends requests after the changes that they depend on
-//	releaser    gives delegations back, and limits the memory
+//	releaser    gives delegations back, after a burst of changes if they are joint, and limits the memory
 //	Kernel      decides how long the kernel may cache an answer
 //	Atimes      reports access times late
 //	localOpens  the open files

@@ -17,7 +17,7 @@ import (
 const (
 	MaxListed, MaxBacklog, MaxLocalNames = maxListed, maxBacklog, maxLocalNames
 	MaxKernelTime, KernelStep, WaitShare = maxKernelTime, kernelStep, waitShare
-	MaxUnchecked                         = maxUnchecked
+	MaxUnchecked, BurstTerm              = maxUnchecked, burstTerm
 )
 
 func Spot(ino rfs.InodeID, name string) spot { return spot{ino, name} }

@@ -50,6 +50,7 @@ type history struct {
 	ahead         [grant.Write + 1]bool // the modes in which the walker got the directory, until a program uses it
 	lost          bool                  // a shared delegation was recalled
 	crowded       bool                  // other sessions took part in the last joint delegation, or caused a refusal
+	asked         time.Time             // when the session last asked for the delegation
 	uncachedUntil time.Time             // until then the kernel may not cache names of the directory
 
 	// The remaining fields concern joint delegations.
@@ -79,6 +80,9 @@ func (h *history) countLook() int {
 // session should ask for the directory now.
 func (h *history) countChange(commands int) bool {
 	h.looks = 0 // the look-ups that precede changes are no reason to ask for a shared delegation
+	if h.lost { // nor are listings between them: it would keep the other writers from joining
+		h.reading.Begin(time.Now())
+	}
 	for range commands - 1 {
 		h.changes.Use()
 	}
@@ -122,6 +126,7 @@ func (h *history) isCrowded() bool { return h.crowded || h.changes.Length() >= c
 // beginRequest notes that the session asks for the delegation.
 func (h *history) beginRequest(mode grant.Mode) {
 	h.Begin()
+	h.asked = time.Now()
 	if mode == grant.Read {
 		h.looks = 0
 	}
@@ -148,23 +153,41 @@ func (h *history) refusedChanges(crowded bool) {
 }
 
 // recalled records a recall. done is the number of local changes under the delegation, and j is nil unless it was
-// joint.
-func (h *history) recalled(shared bool, j *joint, done int) {
-	h.crowded = j != nil && j.hasMetOthers()
+// joint. busy says that programs were still changing the directory.
+func (h *history) recalled(shared bool, j *joint, done int, busy bool) {
+	h.crowded = j != nil && (busy || j.hasMetOthers())
 	if j != nil && j.hasGuesses() && done < earlyRecall {
 		h.doubts = min(h.doubts+1, maxDoubts)
 	}
-	if shared {
+	if now := time.Now(); now.Sub(h.asked) < contendedTime {
+		h.barKernel(now.Add(contendedTime))
+	}
+	switch {
+	case shared:
 		h.stayAway()
 		h.lost = true
-	} else {
-		h.lasted(done)
+	case j != nil:
+		h.lastedJointly(done)
+	default:
+		h.changes.Lasted(int64(done))
 	}
 	h.changes.Recount()
 }
 
-// lasted adapts the back-off when a delegation for changes ends. done is the number of local changes made under it.
-func (h *history) lasted(done int) { h.changes.Lasted(int64(done)) }
+// lastedJointly adapts the back-off when a joint delegation ends. done is the number of local changes made under it.
+func (h *history) lastedJointly(done int) {
+	if done >= worthJoining {
+		h.changes.Reset()
+	} else if h.changes.Length() < maxJoinPause {
+		h.changes.Refused()
+	}
+}
+
+// leftToList notes that the session gives a joint delegation back because a program lists the directory.
+func (h *history) leftToList(done int) {
+	h.crowded = true
+	h.lastedJointly(done)
+}
 
 // joined notes a new joint delegation. A session that comes back soon after it has left stays longer this time.
 func (h *history) joined() {
@@ -183,8 +206,7 @@ func (h *history) shouldLeave(idle, alone int) bool { return idle > h.patience |
 // crowded says that the next delegation should be joint again.
 func (h *history) leftJoint(done int, crowded bool) {
 	h.left, h.crowded = time.Now(), crowded
-	h.lasted(done)
-	if !crowded || done >= worthJoining {
+	if h.lastedJointly(done); !crowded {
 		h.changes.Reset()
 	}
 }
@@ -193,7 +215,13 @@ func (h *history) leftJoint(done int, crowded bool) {
 func (h *history) seriesSteps() int { return leastSteps << h.doubts }
 
 // noteMove stops the kernel from caching names for movingTime, because a name is moving out of the directory.
-func (h *history) noteMove() { h.uncachedUntil = time.Now().Add(movingTime) }
+func (h *history) noteMove() { h.barKernel(time.Now().Add(movingTime)) }
+
+func (h *history) barKernel(until time.Time) {
+	if h.uncachedUntil.Before(until) {
+		h.uncachedUntil = until
+	}
+}
 
 // gotShared notes a new shared delegation. If an earlier one was recalled and the directory has just changed, a
 // writer is probably still at work, so the kernel caches no names for busyTime. This is only a guess, since the ctime
@@ -203,8 +231,8 @@ func (h *history) gotShared(dir *attr.Attr) {
 		return
 	}
 	now := time.Now()
-	if now.Sub(time.Unix(0, dir.Ctime)).Abs() < busyTime && h.uncachedUntil.Before(now.Add(busyTime)) {
-		h.uncachedUntil = now.Add(busyTime)
+	if now.Sub(time.Unix(0, dir.Ctime)).Abs() < busyTime {
+		h.barKernel(now.Add(busyTime))
 	}
 }
 

@@ -39,8 +39,9 @@ type jointDirs struct {
 const (
 	// A session asks for a joint delegation once early recalls have raised its back-off to crowdedAfter.
 	crowdedAfter = 8
-	// A joint delegation that ends without a recall was worthwhile if it had worthJoining changes.
-	worthJoining = 4
+	// A joint delegation costs three commands, so it was worthwhile if it had worthJoining changes. Each one that was
+	// not doubles the back-off, up to maxJoinPause changes.
+	worthJoining, maxJoinPause = 4, 32
 	// reviewTime is the time between two reviews. It is longer than the kernel caches a new file's attributes.
 	reviewTime = 200 * time.Millisecond
 	// maxPatience is the maximum number of idle reviews for which a session keeps the directory.
@@ -61,6 +62,7 @@ type joint struct {
 	alone    int             // reviews with changes since other holders were last reported
 	idle     int             // reviews since the last change
 	counting chan Closed     // receives the answer to recount; nil if none is awaited
+	burst    burst
 
 	reviews int // number of reviews so far
 	series  map[pattern]series
@@ -73,7 +75,8 @@ type claim struct {
 }
 
 func newJoint() *joint {
-	return &joint{claims: map[string]claim{}, series: map[pattern]series{}, guesses: map[string]int{}}
+	now := time.Now()
+	return &joint{burst: burst{now, now}, claims: map[string]claim{}, series: map[pattern]series{}, guesses: map[string]int{}}
 }
 
 func (j *joint) hasMetOthers() bool   { return j.met }
@@ -202,7 +205,7 @@ func (jd *jointDirs) leave(ctx context.Context, dir rfs.InodeID) {
 		return
 	}
 	if jd.kernel.awaitExpiry(ctx, dir); jd.table.dir(dir) == d {
-		jd.histories.of(dir).lasted(d.done)
+		jd.histories.of(dir).leftToList(d.done)
 		jd.releaser.giveBackSoon(dir, d)
 	}
 }

@@ -49,6 +49,8 @@ const (
 	movingTime = 2 * time.Second
 	// busyTime is the same pause for a directory that another session keeps changing.
 	busyTime = 100 * time.Millisecond
+	// contendedTime is the same pause after a delegation that was recalled within that time.
+	contendedTime = time.Second
 )
 
 // A keptDir records how long the kernel may still have entries of one directory.
@@ -149,7 +151,7 @@ func (kc *Kernel) KeepAttr(a *attr.Attr) time.Duration {
 		return kc.timeout(f.dir, kc.isOnce(f))
 	}
 	until := time.Now().Add(attr.KernelTime + kernelLag)
-	if d := kc.table.dir(a.Inode); d != nil && kc.isSteady(a) && !d.kept.leaving && until.Before(kc.service.LeaseUntil()) {
+	if d := kc.table.dir(a.Inode); d != nil && kc.isSteady(a) && kc.mayKeep(d, time.Now()) && until.Before(kc.service.LeaseUntil()) {
 		d.kept.extend(until)
 		return attr.KernelTime
 	}
@@ -201,7 +203,7 @@ func (kc *Kernel) entryTimeout(d *localDir, a *attr.Attr, once bool) time.Durati
 // timeout chooses the timeout for one answer about d. mu is held.
 func (kc *Kernel) timeout(d *localDir, brief bool) time.Duration {
 	k, now := &d.kept, time.Now()
-	if h := kc.histories.peek(d.attr.Inode); k.leaving || d.joint != nil || h.barsKernel(now) {
+	if !kc.mayKeep(d, now) {
 		return 0
 	}
 	life := k.answer(now, d.shared, brief, kc.waited, kc.service.LeaseUntil())
@@ -209,6 +211,11 @@ func (kc *Kernel) timeout(d *localDir, brief bool) time.Duration {
 		keptByKernel.Inc()
 	}
 	return life
+}
+
+// mayKeep reports whether the kernel may get new entries of d. mu is held.
+func (kc *Kernel) mayKeep(d *localDir, now time.Time) bool {
+	return !d.kept.leaving && d.joint == nil && !kc.histories.peek(d.attr.Inode).barsKernel(now)
 }
 
 // KeepNew lets the kernel cache the attributes, but not the name, of a file that it has just made and opened, for

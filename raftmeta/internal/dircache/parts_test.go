@@ -93,10 +93,10 @@ func TestAnEarlyRecallLeadsToAJointRequest(t *testing.T) {
 	if first, second := h.countChange(1), h.countChange(1); first || !second || h.isCrowded() {
 		t.Error("want an exclusive request at the second change")
 	}
-	if h.recalled(false, nil, 1); !h.isCrowded() || h.countChange(2) {
+	if h.recalled(false, nil, 1, false); !h.isCrowded() || h.countChange(2) {
 		t.Error("want a later and joint request after an early recall")
 	}
-	if h.recalled(false, nil, 1000); h.isCrowded() || !h.isUncontended() {
+	if h.recalled(false, nil, 1000, false); h.isCrowded() || !h.isUncontended() {
 		t.Error("a delegation that paid does not end the back-off")
 	}
 }

@@ -20,16 +20,12 @@ func (c *Cache) prepareName(ctx context.Context, dir rfs.InodeID, name string) b
 	if d := c.table.dir(dir); d != nil && !d.shared {
 		known := d.known
 		c.mu.Unlock()
-		var err error
 		if !known { // a command changed it
-			_, err = c.Getattr(ctx, dir, true)
+			if _, err := c.Getattr(ctx, dir, true); err != nil {
+				return false
+			}
 		}
-		if _, found, _ := c.reader.lookupHere(dir, name); !found && err == nil && attr.CheckName([]byte(name)) == wire.StatusOK {
-			known = false
-			c.joints.claimExisting(d)
-			_, err = c.Lookup(ctx, dir, name)
-		}
-		return !known && (err == nil || errors.Is(err, rfs.ErrNotFound))
+		return c.prepareEntry(ctx, dir, d, name) || !known
 	}
 	commands := 1
 	if c.histories.peek(dir).wasListed() && c.table.dir(dir) != nil {
@@ -37,7 +33,26 @@ func (c *Cache) prepareName(ctx context.Context, dir rfs.InodeID, name string) b
 		commands++
 	}
 	c.mu.Unlock()
-	return c.walker.changeAhead(ctx, dir) || c.acquirer.wantChanges(ctx, dir, commands)
+	if !c.walker.changeAhead(ctx, dir) && !c.acquirer.wantChanges(ctx, dir, commands) {
+		return false
+	}
+	c.mu.Lock()
+	d := c.table.dir(dir)
+	c.mu.Unlock()
+	if d != nil && d.joint != nil { // the look-up before this change has claimed nothing
+		c.prepareEntry(ctx, dir, d, name)
+	}
+	return true
+}
+
+// prepareEntry fetches the entry of a name in d unless the table has it, and reports whether it has done so.
+func (c *Cache) prepareEntry(ctx context.Context, dir rfs.InodeID, d *localDir, name string) bool {
+	if _, found, _ := c.reader.lookupHere(dir, name); found || attr.CheckName([]byte(name)) != wire.StatusOK {
+		return false
+	}
+	c.joints.claimExisting(d)
+	_, err := c.Lookup(ctx, dir, name)
+	return err == nil || errors.Is(err, rfs.ErrNotFound)
 }
 
 // prepareLinked fetches what a change of a file in a delegated link group needs: the right to change the group, and

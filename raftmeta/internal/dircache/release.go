@@ -42,6 +42,7 @@ func (rl *releaser) recalled(ctx context.Context, answer *metapb.RecallDone) (an
 		await(ctx, rl.mu, h.Arrived())
 	}
 	rl.leaveTree(ctx, dir)
+	busy := rl.awaitBurst(ctx, dir)
 	if rl.kernel.awaitExpiry(ctx, dir); ctx.Err() != nil {
 		rl.mu.Unlock()
 		return false
@@ -56,7 +57,7 @@ func (rl *releaser) recalled(ctx context.Context, answer *metapb.RecallDone) (an
 	if answered {
 		rl.backlog.add(deferred{cmd: &metapb.Command{Op: &metapb.Command_RecallDone{RecallDone: answer}}})
 	}
-	h.recalled(answered, j, done)
+	h.recalled(answered, j, done, busy)
 	delegationsRecalled.Inc()
 	rl.log.Debug("a directory was recalled", "dir", dir, "next after", h.changesNeeded())
 	rl.mu.Unlock()

@@ -1,7 +1,9 @@
 package dircache_test
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -9,6 +11,7 @@ import (
 	"time"
 
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/dircache"
 	"rfs/raftmeta/metatest"
 )
 
@@ -53,4 +56,88 @@ func testAWatchedDirectory(t *testing.T) {
 	if commands > 20*listings || stalls > 1 {
 		t.Errorf("during %d listings, %d files waited for a command, and %d for the watcher's kernel", listings, commands, stalls)
 	}
+}
+
+// Half of the clients publish frames by rename. The others poll the directory, and remove the frames that they find.
+// Most changes need no command.
+func TestAQueueOfFiles(t *testing.T) {
+	for _, pairs := range []int{1, 4} {
+		synctest.Test(t, func(t *testing.T) {
+			const frames = 200
+			j := uncrowded(t, 2*pairs)
+			began, commands := time.Now(), j.proposals()
+			var wg sync.WaitGroup
+			for i := range pairs {
+				wg.Go(func() { j.publish(j.clients[2*i], fmt.Sprint("c", i, "."), frames) })
+				wg.Go(func() { j.consume(j.clients[2*i+1], fmt.Sprint("c", i, "."), frames) })
+			}
+			wg.Wait()
+			commands = j.proposals() - commands
+			t.Logf("%d pairs: %d commands and %d requests in %v", pairs, commands, j.requests(), time.Since(began))
+			if all := pairs * frames; commands > uint64(all*2/3) || j.requests() > int64(2*all) {
+				t.Error("too many: without delegations a frame takes three commands and four look-ups")
+			}
+		})
+	}
+}
+
+// frameTime is how long a program takes to write or read a frame.
+const frameTime = time.Millisecond
+
+func (j *jointDir) publish(cl *Client, prefix string, frames int) {
+	ctx := j.T.Context()
+	for i := range frames {
+		name := fmt.Sprint(prefix, i)
+		_, err := j.make(cl, "."+name)
+		time.Sleep(frameTime)
+		_, _ = cl.Lookup(ctx, j.dir, "."+name) // as a kernel does
+		_, _ = cl.Lookup(ctx, j.dir, name)
+		if err = errors.Join(err, cl.Rename(ctx, j.dir, "."+name, j.dir, name, 0)); err != nil {
+			j.T.Error(err)
+		}
+	}
+}
+
+func (j *jointDir) consume(cl *Client, prefix string, frames int) {
+	for ctx, next := j.T.Context(), 0; next < frames && !j.T.Failed(); time.Sleep(5 * time.Millisecond) {
+		list, _, err := cl.Readdir(ctx, j.dir, 0, 0, false)
+		for ; err == nil; next++ {
+			name := fmt.Sprint(prefix, next)
+			if !slices.ContainsFunc(list, func(e attr.DirEntry) bool { return e.Name == name }) {
+				break
+			}
+			var a attr.Attr
+			if a, err = cl.Lookup(ctx, j.dir, name); err == nil {
+				cl.KeepName(j.dir, name, &a)
+				time.Sleep(frameTime)
+				_, err = cl.Unlink(ctx, j.dir, name)
+			}
+		}
+		if err != nil {
+			j.T.Error(err)
+		}
+	}
+}
+
+// A holder that has stopped changing a directory delays a listing only briefly, and a busy one for a bounded time.
+func TestAListingWaitsForABurst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := crowded(t, 2)
+		watcher := j.session(attr.Events{})
+		list := func() time.Duration {
+			began := time.Now()
+			_, _, err := watcher.Readdir(t.Context(), j.dir, 0, 0, false)
+			metatest.OK(t, err)
+			return time.Since(began)
+		}
+		quiet := list()
+		j.makeFiles(200)
+		j.wantJoint(j.clients...)
+		var wg sync.WaitGroup
+		wg.Go(func() { j.makeFiles(200) })
+		busy := list()
+		if wg.Wait(); quiet > dircache.BurstTerm/2 || busy < dircache.BurstTerm || busy > dircache.BurstTerm*3/2 {
+			t.Errorf("in simulated time, a listing took %v after a burst, and %v during one", quiet, busy)
+		}
+	})
 }
