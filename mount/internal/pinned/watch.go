@@ -253,6 +253,13 @@ func (w *Watch) Release(ctx context.Context, h Handle, another func() Handle) er
 	if f == nil {
 		return nil
 	}
+	// A block device marks a pinned page dirty again in a kernel thread, after the read has returned. The kernel cannot
+	// write that page once its last mapping is gone.
+	if another() == nil {
+		w.mu.Lock()
+		f.loosen()
+		w.mu.Unlock()
+	}
 	err := w.rescueLoose(ctx, f, 0)
 	f.order.Lock()
 	defer f.order.Unlock()

@@ -21,6 +21,7 @@ type rig struct {
 	t     *testing.T
 	cache []byte
 	share int
+	keeps bool // the kernel has dropped no page
 
 	mu      sync.Mutex
 	stored  []byte
@@ -52,7 +53,9 @@ func (r *rig) check(err error) {
 }
 
 func (r *rig) retrieve(_ rfs.InodeID, off int64, n int, to *Pipe) (int, error) {
-	if to == nil {
+	if to == nil && r.keeps {
+		return n, nil
+	} else if to == nil {
 		return 0, nil
 	}
 	return unix.Vmsplice(to.In, []unix.Iovec{{Base: &r.cache[off], Len: uint64(n)}}, 0)
@@ -154,6 +157,18 @@ func TestUnlockFindsItsThreadsPageBelowManyCopies(t *testing.T) {
 		r.check(r.Sync(r.ctx, ino, 2))
 		r.want(0, "\x00") // the other thread does not pay for old copies
 		r.check(r.Sync(r.ctx, ino, 1))
+		r.want(0, "late")
+	})
+}
+
+func TestLastReleaseSavesPagesThatAreNotDirtyYet(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.keeps = true
+		r.check(r.Write(r, make([]byte, pageSize), 0, 0, false, func() error { return nil }))
+		copy(r.cache, "late")
+		r.check(r.Sync(r.ctx, ino, 0))
+		r.want(0, "\x00") // the kernel is still expected to write it
+		r.check(r.Release(r.ctx, r, func() Handle { return nil }))
 		r.want(0, "late")
 	})
 }
