@@ -88,7 +88,11 @@ func (c *cluster) delegated() (*Client, rfs.InodeID) {
 	cl := c.session(attr.Events{})
 	dir := metatest.Must[attr.Attr](c.T)(cl.Mkdir(c.Ctx(), rfs.RootInode, fmt.Sprint("of ", cl.Session()), 0o755, 0, 0)).Inode
 	metatest.Must[attr.Attr](c.T)(cl.Mknod(c.Ctx(), dir, "first0", attr.MknodSpec{Mode: attr.TypeFile}))
-	closed := cl.KeepNew(new(metatest.Must[attr.Attr](c.T)(cl.Mknod(c.Ctx(), dir, "first1", attr.MknodSpec{Mode: attr.TypeFile}))))
+	made := metatest.Must[attr.Attr](c.T)(cl.Mknod(c.Ctx(), dir, "first1", attr.MknodSpec{Mode: attr.TypeFile}))
+	var closed func()
+	for i := 0; i < 100 && closed == nil; i++ { // the first calls let the kernel cache nothing
+		closed = cl.KeepNew(&made)
+	}
 	if closed == nil { // the client has not made the file by itself
 		c.T.Fatal("the directory is not delegated")
 	}

@@ -31,6 +31,8 @@ type Kernel struct {
 	opens     *localOpens
 	histories *histories
 	waited    time.Time // the end of the last long wait of a recall
+	made      int       // how many files the kernel has made without a pause
+	madeAt    time.Time // when it made the last one
 }
 
 const (
@@ -44,6 +46,8 @@ const (
 	// In a directory that the session changes, the kernel caches names only after quietAnswers answers without a
 	// change.
 	quietAnswers = 16
+	// The kernel caches the attributes of a new file only after it has made manyMade files without a pause.
+	manyMade = 8
 	// After a name has moved out of a directory, the kernel caches no names there for movingTime, because more moves
 	// often follow.
 	movingTime = 2 * time.Second
@@ -221,11 +225,19 @@ func (kc *Kernel) mayKeep(d *localDir, now time.Time) bool {
 // KeepNew lets the kernel cache the attributes, but not the name, of a file that it has just made and opened, for
 // attr.KernelTime. The caller calls closed when the kernel has closed the file. From then on the kernel needs a
 // Lookup to reach it, so a recall need not wait. If closed is nil, the kernel may cache nothing.
+//
+// That saves one request, which matters only to a program that makes many files. A rank that makes a job's common file
+// keeps it open, and all other nodes would wait for these attributes.
 func (kc *Kernel) KeepNew(a *attr.Attr) (closed func()) {
 	kc.mu.Lock()
 	defer kc.mu.Unlock()
-	f, until := kc.table.file(a.Inode), time.Now().Add(attr.KernelTime+kernelLag)
-	if f == nil || !f.private || f.dir.kept.leaving || a.Mode&(syscall.S_ISUID|syscall.S_ISGID) != 0 || until.After(kc.service.LeaseUntil()) {
+	now := time.Now()
+	if now.Sub(kc.madeAt) > kernelLag {
+		kc.made = 0
+	}
+	kc.made, kc.madeAt = kc.made+1, now
+	f, until := kc.table.file(a.Inode), now.Add(attr.KernelTime+kernelLag)
+	if kc.made <= manyMade || f == nil || !f.private || f.dir.kept.leaving || a.Mode&(syscall.S_ISUID|syscall.S_ISGID) != 0 || until.After(kc.service.LeaseUntil()) {
 		return nil
 	}
 	k := &f.dir.kept

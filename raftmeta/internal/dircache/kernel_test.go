@@ -56,6 +56,24 @@ func TestAChangeOutlastsTheKernel(t *testing.T) {
 	}
 }
 
+// A rank makes a job's common file and keeps it open. Other nodes wait for its kernel only if it has just made many.
+func TestOthersFindANewOpenFileAtOnce(t *testing.T) {
+	for _, files := range []int{3, 30} {
+		synctest.Test(t, func(t *testing.T) {
+			j := uncrowded(t, 2)
+			for i := range files {
+				a := metatest.Must[attr.Attr](t)(j.make(j.clients[0], fileOf(0, i)))
+				j.clients[0].KeepNew(&a)
+			}
+			began := time.Now()
+			metatest.Must[attr.Attr](t)(j.clients[1].Lookup(t.Context(), j.dir, fileOf(0, files-1)))
+			if waited := time.Since(began) > attr.KernelTime; waited != (files == 30) {
+				t.Errorf("after %d files, the look-up has waited for the kernel: %v", files, waited)
+			}
+		})
+	}
+}
+
 func TestWhatTheKernelMayKeep(t *testing.T) { synctest.Test(t, testWhatTheKernelMayKeep) }
 
 func testWhatTheKernelMayKeep(t *testing.T) {
