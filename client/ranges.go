@@ -47,7 +47,7 @@ func (rl *rangeLeases) beforeWrite(ctx context.Context, p *filestate.Pattern, of
 	rl.mu.Lock()
 	last, shares := p.Write(off, end), rl.inUse()
 	if shares && p.Strided() {
-		rl.launchPassed(last, off)
+		rl.launchPassed(p, last, off)
 	}
 	if !shares || rl.grants.MayBuffer(off, end) || rl.grants.WritesThrough(time.Now()) {
 		defer rl.mu.Unlock()
@@ -184,11 +184,11 @@ func (rl *rangeLeases) sizeForRead(ctx context.Context, off, end int64) (int64, 
 
 // launchPassed launches the stripes that a strided writer has left behind: those of its last write that end before
 // next. It skips a stripe whose leased bytes are not all written yet. mu is held.
-func (rl *rangeLeases) launchPassed(last attr.Range, next int64) {
+func (rl *rangeLeases) launchPassed(p *filestate.Pattern, last attr.Range, next int64) {
 	size := rl.layout.StripeSize()
 	for at := last.From / size; at < next/size && at*size < last.To; at++ {
 		if b := rl.buffers.Dirty(uint32(at)); b != nil && !rl.stripes().Apart() && rl.hasAllLeased(b) {
-			b.Passed = true
+			b.Passed = !p.HasHeader(at*size, (at+1)*size) // nobody writes its padding, so others would wait in vain
 			rl.buffers.Launch(b)
 		}
 	}
