@@ -53,7 +53,7 @@ func writeResults(suffix string) func(rank) (task, error) {
 		b := make([]byte, 64e3)
 		return task{do: func(i int) error {
 			name := p.named("result", i)
-			err := os.WriteFile(name+suffix, b[:smallKB[i%len(smallKB)]*1000], 0o644)
+			err := os.WriteFile(name+suffix, b[:smallSize(i)], 0o644)
 			if err == nil && suffix != "" {
 				err = syscall.Rename(name+suffix, name)
 			}

@@ -63,8 +63,9 @@ var steps = map[string]func(rank) (task, error){
 		return syscall.Stat(path, &st)
 	}),
 	"unlink":         eachFile(syscall.Unlink),
-	"small write":    writeSmall(false),
-	"small sync":     writeSmall(true),
+	"small write":    writeSmall(false, smallSize),
+	"small sync":     writeSmall(true, smallSize),
+	"block sync":     writeSmall(true, func(int) int { return 4096 }),
 	"small read":     func(p rank) (task, error) { return p.readListed(fmt.Sprintf("small%d.", p.worker)) },
 	"small stat":     statSmall,
 	"small all":      func(p rank) (task, error) { return p.readListed("small") }, // reads all workers' files
@@ -121,15 +122,12 @@ func (n *workers) step(step string) func(context.Context, ...string) (Work, erro
 		if err := g.Wait(); err != nil {
 			return out, err
 		}
-		var start, end time.Duration // from the first process's start
 		for i, w := range work {
-			out.Ops += int64(w.Done)
-			start, end = min(start, w.Start.Sub(work[0].Start)), max(end, w.End.Sub(work[0].Start))
 			if makes(step) || step == "small all" {
 				n.made[i] = w.Done
 			}
 		}
-		out.Time = end - start
+		out.Ops, out.Time = harness.Total(work)
 		return out, nil
 	}
 }
@@ -156,7 +154,7 @@ func WorkNames(args []string) (any, error) {
 	}
 	before, _ := host.ProcessCPU() // the second call reports the error
 	w := workDone{Start: time.Now()}
-	for w.Done < n && time.Since(w.Start) < limit {
+	for w.Done < n && (w.Done == 0 || time.Since(w.Start) < limit) {
 		if err := t.do(w.Done); err != nil {
 			return nil, err
 		}

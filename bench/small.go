@@ -17,7 +17,9 @@ import (
 var smallKB = [...]int{1, 8, 2, 21, 5, 1, 14, 3, 64, 4, 9, 2, 18, 6, 7, 11}
 
 // writeSmall makes small files, and syncs each if asked.
-func writeSmall(sync bool) func(rank) (task, error) {
+func smallSize(i int) int { return smallKB[i%len(smallKB)] * 1000 }
+
+func writeSmall(sync bool, size func(i int) int) func(rank) (task, error) {
 	return func(p rank) (task, error) {
 		kind, b := "small", make([]byte, 64e3)
 		if sync {
@@ -31,7 +33,7 @@ func writeSmall(sync bool) func(rank) (task, error) {
 			if err != nil {
 				return err
 			}
-			if _, err = f.Write(b[:smallKB[i%len(smallKB)]*1000]); err == nil && sync {
+			if _, err = f.Write(b[:size(i)]); err == nil && sync {
 				err = f.Sync()
 			}
 			return errors.Join(err, f.Close())

@@ -56,7 +56,7 @@ func makeTree(p rank) (task, error) {
 				return err
 			}
 		}
-		return os.WriteFile(filepath.Join(dir, fmt.Sprint("f", i)), b[:smallKB[i%len(smallKB)]*1000], 0o644)
+		return os.WriteFile(filepath.Join(dir, fmt.Sprint("f", i)), b[:smallSize(i)], 0o644)
 	}}, nil
 }
 

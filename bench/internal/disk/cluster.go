@@ -257,23 +257,27 @@ func (c *cluster) returns(ctx context.Context) error {
 	return nil
 }
 
-// syncedFiles creates, writes, syncs and closes files of 4 KiB.
+// syncedFiles creates, writes, syncs and closes files of 4 KiB. Each writer is a process. A goroutine that waited for
+// the mount would keep one of the cluster's processors.
 func (c *cluster) syncedFiles(ctx context.Context) error {
 	for _, writers := range []int{1, 16} {
-		dir := fmt.Sprint("x", writers)
-		if err := os.Mkdir(filepath.Join(c.mount, dir), 0o700); err != nil {
+		dir := filepath.Join(c.mount, fmt.Sprint("x", writers))
+		if err := os.Mkdir(dir, 0o700); err != nil {
 			return err
 		}
-		var n float64
-		total, err := c.settledCostOf(ctx, func() (err error) {
-			n, err = c.repeat(ctx, int(c.targetCapacity()/8/block), writers, func(_, i int) error {
-				return c.write(ctx, fmt.Sprint(dir, "/", i), 1, block, eachStripe)
+		work, most := make([]harness.WorkDone, writers), int(c.targetCapacity()/8/block)/writers
+		total, err := c.settledCostOf(ctx, func() error {
+			return spread(ctx, writers, writers, func(_, i int) (err error) {
+				work[i], err = harness.Work(ctx, "block sync", dir, i, most, c.Time)
+				return err
 			})
-			return err
 		})
 		if err != nil {
 			return err
 		}
+		var files int64
+		files, total.time = harness.Total(work)
+		n := float64(files)
 		who := cli.Count(writers, "writer")
 		c.Add(who+": files a second", total.rate(n))
 		c.Add(who+": flushes for each", total.flushes/n)

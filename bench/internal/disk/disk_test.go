@@ -2,8 +2,10 @@ package disk
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
+	"log"
 	"math"
 	"os"
 	"os/exec"
@@ -12,11 +14,23 @@ import (
 	"testing"
 	"time"
 
+	"rfs/bench"
 	"rfs/bench/internal/harness"
 	"rfs/internal/base/testseed"
 	"rfs/internal/host/hosttest"
 	"rfs/mount/mounttest"
 )
+
+// TestMain lets the test binary be the worker of rfs-bench.
+func TestMain(m *testing.M) {
+	if len(os.Args) < 2 || os.Args[1] != harness.Worker {
+		os.Exit(m.Run())
+	}
+	done, err := bench.WorkNames(os.Args[2:])
+	if err := errors.Join(err, json.NewEncoder(os.Stdout).Encode(done)); err != nil {
+		log.Fatal(err)
+	}
+}
 
 // tiny returns the smallest options. Their directory has one file, and must have only that one at the end.
 func tiny(t *testing.T, only ...string) Options {
@@ -112,6 +126,7 @@ func TestClusterBesideFio(t *testing.T) {
 	r := measure(t, o)
 	r.want(t, Column{Subject: "fio"}, "streams", writeRate, 0, math.Inf(1))
 	r.want(t, Column{Subject: "cluster"}, "middle-files", "used for a byte", 1.5, 3)
+	r.want(t, Column{Subject: "cluster"}, "synced-files", "16 writers: files a second", 0, math.Inf(1))
 	if o.Only == nil {
 		r.want(t, Column{Subject: "cluster"}, "return", "shutdown", 1, 3) // there are three stripes
 		r.want(t, Column{Subject: "cluster"}, rebuildRow, "% of fio", 0, math.Inf(1))

@@ -21,6 +21,16 @@ type WorkDone struct {
 	CPU        time.Duration // CPU time of the process between Start and End
 }
 
+// Total returns the parts that workers have done, and the time from the first start to the last end.
+func Total(work []WorkDone) (done int64, took time.Duration) {
+	var start, end time.Duration // from the first worker's start
+	for _, w := range work {
+		done += int64(w.Done)
+		start, end = min(start, w.Start.Sub(work[0].Start)), max(end, w.End.Sub(work[0].Start))
+	}
+	return done, end - start
+}
+
 // Work runs Worker number i in dir, until it has done all parts of the step or the limit has passed.
 func Work(ctx context.Context, step, dir string, i, parts int, limit time.Duration) (w WorkDone, err error) {
 	self, err := os.Executable()
