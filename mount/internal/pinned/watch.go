@@ -253,29 +253,45 @@ func (w *Watch) Release(ctx context.Context, h Handle, another func() Handle) er
 	if f == nil {
 		return nil
 	}
-	// A block device marks a pinned page dirty again in a kernel thread, after the read has returned. The kernel cannot
-	// write that page once its last mapping is gone.
-	if another() == nil {
-		w.mu.Lock()
-		f.loosen()
-		w.mu.Unlock()
-	}
 	err := w.rescueLoose(ctx, f, 0)
-	f.order.Lock()
-	defer f.order.Unlock()
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if f.handle != h {
+	if w.passOn(f, h, another, nil) {
 		return err
 	}
-	if f.handle = another(); f.handle == nil {
+	// A block device marks a pinned page dirty again in a kernel thread, after the read has returned. The kernel cannot
+	// write that page once its last mapping is gone.
+	w.mu.Lock()
+	f.loosen()
+	w.mu.Unlock()
+	err = errors.Join(err, w.rescueLoose(ctx, f, 0))
+	w.passOn(f, h, another, func() {
+		f.handle = nil
 		for _, p := range slices.Clone(f.queue) {
 			p.forget()
 		}
 		err, f.lost = errors.Join(err, f.lost), nil
 		w.tidy(f)
-	}
+	})
 	return err
+}
+
+// passOn reports whether rescues now write through another handle than h. If there is none, it calls last, unless that
+// is nil, with f.order and mu held.
+func (w *Watch) passOn(f *file, h Handle, another func() Handle, last func()) bool {
+	f.order.Lock()
+	defer f.order.Unlock()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if f.handle != h {
+		return true
+	}
+	if next := another(); next != nil {
+		f.handle = next
+		return true
+	}
+	if last != nil {
+		last()
+	}
+	return false
 }
 
 // Close releases all pages. No request may be under way.
