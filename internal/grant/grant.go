@@ -91,7 +91,7 @@ type Recall struct {
 	Holder rfs.SessionID
 	Object rfs.InodeID
 	Kind   Kind
-	Span   Span   // used only if Kind is Pages
+	Span   Span   // the bytes of Pages; for Names, Whole if the request needs more than one claimed name
 	Keep   Mode   // the mode that the holder may keep
 	At     uint64 // for a replicated kind, the Raft index of the conflict; later grants are not recalled
 	Number uint64 // from the leader's counter, which rises across leaders

@@ -10350,6 +10350,7 @@ type Recall struct {
 	Names         bool                   `protobuf:"varint,4,opt,name=names,proto3" json:"names,omitempty"` // of a directory: its delegation ends
 	Locks         bool                   `protobuf:"varint,5,opt,name=locks,proto3" json:"locks,omitempty"` // of a file: the session no longer answers for its locks; its cache stays
 	Yield         bool                   `protobuf:"varint,6,opt,name=yield,proto3" json:"yield,omitempty"` // of a file: the session ends its changes under way, and gives the file up
+	Whole         bool                   `protobuf:"varint,7,opt,name=whole,proto3" json:"whole,omitempty"` // with names: the request needs the whole directory, as a listing does, and not one claimed name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10422,6 +10423,13 @@ func (x *Recall) GetLocks() bool {
 func (x *Recall) GetYield() bool {
 	if x != nil {
 		return x.Yield
+	}
+	return false
+}
+
+func (x *Recall) GetWhole() bool {
+	if x != nil {
+		return x.Whole
 	}
 	return false
 }
@@ -13150,14 +13158,15 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x06recall\x18\x02 \x01(\v2\x12.rfs.metapb.RecallH\x00R\x06recall\x129\n" +
 	"\vsize_wanted\x18\x03 \x01(\v2\x16.rfs.metapb.SizeWantedH\x00R\n" +
 	"sizeWantedB\x06\n" +
-	"\x04kind\"\x84\x01\n" +
+	"\x04kind\"\x9a\x01\n" +
 	"\x06Recall\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x0e\n" +
 	"\x02at\x18\x03 \x01(\x04R\x02at\x12\x14\n" +
 	"\x05names\x18\x04 \x01(\bR\x05names\x12\x14\n" +
 	"\x05locks\x18\x05 \x01(\bR\x05locks\x12\x14\n" +
-	"\x05yield\x18\x06 \x01(\bR\x05yield\"c\n" +
+	"\x05yield\x18\x06 \x01(\bR\x05yield\x12\x14\n" +
+	"\x05whole\x18\a \x01(\bR\x05whole\"c\n" +
 	"\n" +
 	"SizeWanted\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x16\n" +

@@ -24,7 +24,9 @@ func recallOf(id rfs.SessionID, e *metapb.Event) (grant.Recall, bool) {
 	r.Object, r.At = rfs.InodeID(p.GetInode()), p.GetAt()
 	switch {
 	case p.GetNames():
-		r.Kind = grant.Names
+		if r.Kind = grant.Names; p.GetWhole() {
+			r.Span = grant.Whole
+		}
 	case p.GetYield():
 		r.Kind = grant.Writes
 	case p.GetLocks():
@@ -70,7 +72,7 @@ func (c *Client) answerRecall(ctx context.Context, ev *attr.Events, r grant.Reca
 	done := answerTo(r)
 	switch r.Kind {
 	case grant.Names:
-		if c.names.Recalled(ctx, done) {
+		if c.names.Recalled(ctx, done, r.Span == grant.Whole) {
 			return nil
 		}
 	case grant.File, grant.Writes:

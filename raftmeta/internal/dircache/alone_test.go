@@ -23,7 +23,7 @@ func TestRecallWhileAsking(t *testing.T) {
 		c.Reset(1)
 		const dir = 5
 		c.histories.of(dir).Begin()
-		go c.Recalled(t.Context(), &metapb.RecallDone{Inode: dir})
+		go c.Recalled(t.Context(), &metapb.RecallDone{Inode: dir}, true)
 		synctest.Wait()
 		for _, again := range []bool{true, false} {
 			c.mu.Lock()

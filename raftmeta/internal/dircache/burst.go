@@ -12,7 +12,8 @@ import (
 // away after each change, and all changes would go through the service. So the watcher waits: a holder whose programs
 // keep changing the directory answers when they pause, or after burstTerm. All holders do that at the same time.
 //
-// An exclusive delegation goes back at once. Otherwise sessions would take turns instead of joining.
+// An exclusive delegation goes back at once, because sessions would otherwise take turns instead of joining. So does a
+// joint one that is recalled for a claimed name, such as that of a lock file.
 
 const (
 	// burstTerm is the longest time for which a burst of changes delays a recall.

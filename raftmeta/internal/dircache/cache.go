@@ -152,12 +152,13 @@ func (c *Cache) Reset(id rfs.SessionID) {
 
 // Recalled gives back what the service has recalled: a directory, a tree, a link group, or what the session
 // has reserved in an account. It reports whether it has also sent the answer. If not, the caller sends it.
-func (c *Cache) Recalled(ctx context.Context, answer *metapb.RecallDone) (answered bool) {
+// whole says that the other session needs more than one claimed name.
+func (c *Cache) Recalled(ctx context.Context, answer *metapb.RecallDone, whole bool) (answered bool) {
 	if account := attr.ReservedIn(rfs.InodeID(answer.GetInode())); account != 0 {
 		c.Quota.giveBack(ctx, account, answer)
 		return true
 	}
-	return c.releaser.recalled(ctx, answer)
+	return c.releaser.recalled(ctx, answer, whole)
 }
 
 // LeaveEmpty gives an empty directory back before its rmdir in another Raft group. A recall would wait for the kernel's

@@ -51,6 +51,7 @@ type history struct {
 	lost          bool                  // a shared delegation was recalled
 	crowded       bool                  // other sessions took part in the last joint delegation, or caused a refusal
 	asked         time.Time             // when the session last asked for the delegation
+	changed       time.Time             // when it last changed a name without one
 	uncachedUntil time.Time             // until then the kernel may not cache names of the directory
 
 	// The remaining fields concern joint delegations.
@@ -80,9 +81,7 @@ func (h *history) countLook() int {
 // session should ask for the directory now.
 func (h *history) countChange(commands int) bool {
 	h.looks = 0 // the look-ups that precede changes are no reason to ask for a shared delegation
-	if h.lost { // nor are listings between them: it would keep the other writers from joining
-		h.reading.Begin(time.Now())
-	}
+	h.changed = time.Now()
 	for range commands - 1 {
 		h.changes.Use()
 	}
@@ -113,8 +112,12 @@ func (h *history) cameAhead(mode grant.Mode) bool { return h != nil && h.ahead[m
 
 func (h *history) setAhead(mode grant.Mode, ahead bool) { h.ahead[mode] = ahead }
 
-// mayAsk reports whether the session may ask for a shared delegation now.
-func (h *history) mayAsk() bool { return !h.UnderWay() && h.reading.Over(time.Now()) }
+// mayAsk reports whether the session may ask for a shared delegation now. One of several writers does not, because
+// that would keep the others from joining.
+func (h *history) mayAsk() bool {
+	now := time.Now()
+	return !h.UnderWay() && h.reading.Over(now) && !(h.lost && now.Sub(h.changed) < busyTime)
+}
 
 // isUncontended reports whether no request is unanswered, and no recall or refusal has raised the back-off for
 // changes.
@@ -153,9 +156,9 @@ func (h *history) refusedChanges(crowded bool) {
 }
 
 // recalled records a recall. done is the number of local changes under the delegation, and j is nil unless it was
-// joint. busy says that programs were still changing the directory.
-func (h *history) recalled(shared bool, j *joint, done int, busy bool) {
-	h.crowded = j != nil && (busy || j.hasMetOthers())
+// joint. watched says that a listing has interrupted a burst of changes.
+func (h *history) recalled(shared bool, j *joint, done int, watched bool) {
+	h.crowded = watched || j != nil && j.hasMetOthers()
 	if j != nil && j.hasGuesses() && done < earlyRecall {
 		h.doubts = min(h.doubts+1, maxDoubts)
 	}
@@ -166,7 +169,7 @@ func (h *history) recalled(shared bool, j *joint, done int, busy bool) {
 	case shared:
 		h.stayAway()
 		h.lost = true
-	case j != nil:
+	case watched:
 		h.lastedJointly(done)
 	default:
 		h.changes.Lasted(int64(done))

@@ -40,6 +40,7 @@ func (c *Cache) prepareName(ctx context.Context, dir rfs.InodeID, name string) b
 	d := c.table.dir(dir)
 	c.mu.Unlock()
 	if d != nil && d.joint != nil { // the look-up before this change has claimed nothing
+		_, _ = c.Lookup(ctx, dir, name) // claims a new name; the service reports an error again
 		c.prepareEntry(ctx, dir, d, name)
 	}
 	return true

@@ -33,7 +33,7 @@ type releaser struct {
 // recalled returns a directory or tree that another session needs, and reports whether it has also answered the
 // recall. For a shared delegation it puts the answer into the same batch, which saves each of the many holders a
 // command.
-func (rl *releaser) recalled(ctx context.Context, answer *metapb.RecallDone) (answered bool) {
+func (rl *releaser) recalled(ctx context.Context, answer *metapb.RecallDone, whole bool) (answered bool) {
 	dir := rfs.InodeID(answer.GetInode())
 	rl.mu.Lock()
 	h := rl.histories.of(dir)
@@ -42,7 +42,7 @@ func (rl *releaser) recalled(ctx context.Context, answer *metapb.RecallDone) (an
 		await(ctx, rl.mu, h.Arrived())
 	}
 	rl.leaveTree(ctx, dir)
-	busy := rl.awaitBurst(ctx, dir)
+	watched := whole && rl.awaitBurst(ctx, dir)
 	if rl.kernel.awaitExpiry(ctx, dir); ctx.Err() != nil {
 		rl.mu.Unlock()
 		return false
@@ -57,7 +57,7 @@ func (rl *releaser) recalled(ctx context.Context, answer *metapb.RecallDone) (an
 	if answered {
 		rl.backlog.add(deferred{cmd: &metapb.Command{Op: &metapb.Command_RecallDone{RecallDone: answer}}})
 	}
-	h.recalled(answered, j, done, busy)
+	h.recalled(answered, j, done, watched)
 	delegationsRecalled.Inc()
 	rl.log.Debug("a directory was recalled", "dir", dir, "next after", h.changesNeeded())
 	rl.mu.Unlock()

@@ -119,7 +119,8 @@ func (j *jointDir) consume(cl *Client, prefix string, frames int) {
 	}
 }
 
-// A holder that has stopped changing a directory delays a listing only briefly, and a busy one for a bounded time.
+// A holder that has stopped changing a directory delays a listing only briefly, and a busy one for a bounded time. The
+// look-up of a claimed name waits for no burst.
 func TestAListingWaitsForABurst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := crowded(t, 2)
@@ -138,6 +139,15 @@ func TestAListingWaitsForABurst(t *testing.T) {
 		busy := list()
 		if wg.Wait(); quiet > dircache.BurstTerm/2 || busy < dircache.BurstTerm || busy > dircache.BurstTerm*3/2 {
 			t.Errorf("in simulated time, a listing took %v after a burst, and %v during one", quiet, busy)
+		}
+		j.makeFiles(200)
+		j.wantJoint(j.clients...)
+		name, began := fileOf(0, j.made-1), time.Now()
+		wg.Go(func() { j.makeFiles(200) })
+		metatest.Must[attr.Attr](t)(watcher.Lookup(t.Context(), j.dir, name))
+		took := time.Since(began)
+		if wg.Wait(); took > dircache.BurstTerm/4 {
+			t.Errorf("in simulated time, a look-up took %v", took)
 		}
 	})
 }
