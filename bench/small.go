@@ -16,9 +16,9 @@ import (
 // smallKB are the sizes of small files: 1 to 64 KB, 11 on average.
 var smallKB = [...]int{1, 8, 2, 21, 5, 1, 14, 3, 64, 4, 9, 2, 18, 6, 7, 11}
 
-// writeSmall makes small files, and syncs each if asked.
 func smallSize(i int) int { return smallKB[i%len(smallKB)] * 1000 }
 
+// writeSmall makes small files, and syncs each if asked.
 func writeSmall(sync bool, size func(i int) int) func(rank) (task, error) {
 	return func(p rank) (task, error) {
 		kind, b := "small", make([]byte, 64e3)
