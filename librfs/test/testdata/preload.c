@@ -154,17 +154,21 @@ static void check_records(void)
 /* forks shares a file position among children of each kind. */
 static void forks(void)
 {
-	int own[64], fd = create("g");
+	int own[64], wrote[2], fd = create("g");
 	static pid_t children[3];
+	CHECK(pipe(wrote) == 0);
 	shared = create("f");
 	BY_RING(write(fd, data, MANY) == MANY);
 	for (intptr_t i = 0; i < 2; i++)
 		if ((children[i] = i ? (pid_t)syscall(SYS_clone, SIGCHLD, 0, 0, 0, 0) : fork()) == 0) {
 			CHECK(i || own_descriptors(own) == 0);
 			BY_RING(pwrite(fd, data, MANY, 0) == MANY);
+			close(wrote[1]);
 			write_records((void *)i);
 			_exit(0);
 		}
+	/* Each exit ends the file's bindings, and a call that meets two of them goes through FUSE. */
+	CHECK(close(wrote[1]) == 0 && read(wrote[0], got, 1) == 0 && close(wrote[0]) == 0);
 	if ((children[2] = vfork()) == 0) {
 		for (int i = 100; i < 1200; i++)
 			close(i);
