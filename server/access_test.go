@@ -61,7 +61,7 @@ func testWhatATargetTakesFromAClient(t *testing.T) {
 	damage(t, d.dir, w.shards[0][12288:12300])
 	prepare("a repair of corrupt bytes", wire.StatusOK, c.session, repair, w, w.shards[0])
 	intact()
-	prepare("a write", wire.StatusOK, c.session, 0, other, other.shards[0])
+	prepare("a write", wire.StatusOK, c.session, wire.FlagFlush, other, other.shards[0])
 }
 
 func TestSessionsThatEndedUnseenAreRefused(t *testing.T) {

@@ -58,26 +58,59 @@ func (s *Server) prepare(ctx context.Context, q *request) {
 		return
 	}
 	if p.Flags&wire.FlagLocal != 0 {
-		s.store(q, w, &p, segs, nil, nil)
-		return
+		ok = s.store(q, w, &p, segs, nil, nil)
+	} else {
+		ok = s.receive(ctx, q, w, &p, segs, crcs)
 	}
-	s.receive(ctx, q, w, &p, segs, crcs)
+	if ok && wire.AsksFlush(p.Flags) {
+		s.answerFlushed(ctx, q, segs)
+	} else if ok {
+		q.stored(wire.StatusOK, segs)
+	}
 }
 
-// receive pulls the payload, checks it and stores it.
-func (s *Server) receive(ctx context.Context, q *request, w *scratch, p *wire.Prepare, segs wire.Segments, crcs wire.CRCs) {
+// flushWait is how long a PREPARE waits for its flush. After that the client sends a SYNC, of which it has only one
+// under way to a disk that hangs.
+const flushWait = time.Second
+
+// answerFlushed answers a PREPARE when its version is durable, or without that promise after flushWait.
+func (s *Server) answerFlushed(ctx context.Context, q *request, segs wire.Segments) {
+	q.leaveGates()
+	page := s.cached.overwritten(&q.c, segs)
+	ctx, cancel := context.WithTimeout(ctx, flushWait)
+	defer cancel()
+	var st wire.TargetStat
+	err := q.t.store.Sync(ctx)
+	if err == nil {
+		st, err = s.statOf(q.t)
+	}
+	switch {
+	case err == nil:
+		q.reply(wire.StatusOK, wire.AppendFlushed(q.head[:0], page, &st))
+	case ctx.Err() != nil:
+		q.reply(wire.StatusOK, wire.AppendPageNumber(q.head[:0], page))
+	default:
+		q.failStore(err)
+	}
+}
+
+// receive pulls the payload, checks it and stores it. It returns true if it has stored a version, and otherwise
+// answers q.
+func (s *Server) receive(
+	ctx context.Context, q *request, w *scratch, p *wire.Prepare, segs wire.Segments, crcs wire.CRCs,
+) bool {
 	w.crcs = crcs.Append(w.crcs[:0])
 	var payload []byte
 	if p.Length > 0 {
 		buf, err := q.buffer(int(p.Length))
 		if err != nil {
 			q.fail(wire.StatusUnavailable, err)
-			return
+			return false
 		}
 		defer buf.Release()
 		if err := q.Pull(ctx, buf, 0, int(p.Length)); err != nil {
 			q.fail(wire.StatusCancelled, err)
-			return
+			return false
 		}
 		payload = buf.Bytes()[:p.Length]
 		q.bytes += len(payload)
@@ -85,9 +118,9 @@ func (s *Server) receive(ctx context.Context, q *request, w *scratch, p *wire.Pr
 	if err := peer.CheckPayload(p, segs, w.crcs, payload); err != nil {
 		metrics.CRCFailures.WithLabelValues("wire", q.t.label).Inc()
 		q.fail(wire.StatusBadPayload, err)
-		return
+		return false
 	}
-	s.store(q, w, p, segs, payload, w.crcs)
+	return s.store(q, w, p, segs, payload, w.crcs)
 }
 
 // admitTag decides whether the target accepts p's tag, given the stored versions, the stripe's floor, and whose turn
@@ -184,11 +217,11 @@ func (q *request) refuse(v stripe.Verdict, highest rfs.Tag) {
 }
 
 // store checks p again and writes it to the store. It holds the gate and the stripe's lock, so that neither the epoch
-// nor the floor can rise between the check and the write.
-func (s *Server) store(q *request, w *scratch, p *wire.Prepare, segs wire.Segments, payload []byte, crcs []uint32) {
+// nor the floor can rise between the check and the write. Its result is that of receive.
+func (s *Server) store(q *request, w *scratch, p *wire.Prepare, segs wire.Segments, payload []byte, crcs []uint32) bool {
 	if !q.enterDisk(len(payload), 1) || !q.enterQueue(q.t.queues.writes) ||
 		!s.beginChange(q, inSlot|liveSession|takesWrites) {
-		return
+		return false
 	}
 	verdict, highest, err := q.t.putLocked(w, p, segs, payload, crcs)
 	q.endChange()
@@ -197,7 +230,7 @@ func (s *Server) store(q *request, w *scratch, p *wire.Prepare, segs wire.Segmen
 	case errors.Is(err, rfs.ErrStaleTag): // superseded or trimmed meanwhile
 		if p.Flags&(wire.FlagRepair|wire.FlagFold) != 0 {
 			q.reply(wire.StatusOK, nil)
-			return
+			return false
 		}
 		q.refuse(stripe.Stale, peer.MaxTag(highest, q.t.store.Floor(p.Key.Inode, p.Key.Stripe)))
 	case err != nil:
@@ -207,8 +240,9 @@ func (s *Server) store(q *request, w *scratch, p *wire.Prepare, segs wire.Segmen
 	default:
 		q.t.errors.Store(0)
 		q.t.janitor.Prepared(p, segs.Len())
-		q.stored(wire.StatusOK, segs)
+		return true
 	}
+	return false
 }
 
 // putLocked admits p and puts it under the stripe's lock.

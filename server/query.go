@@ -175,14 +175,19 @@ func (s *Server) targetStat(ctx context.Context, q *request) {
 	if q.c.Epoch > s.cmap.Load().Epoch {
 		s.refreshMap(ctx, q.c.Epoch)
 	}
-	u, err := q.t.store.Stat()
+	st, err := s.statOf(q.t)
+	q.answer(wire.AppendTargetStat(q.head[:0], &st), err)
+}
+
+func (s *Server) statOf(t *target) (wire.TargetStat, error) {
+	u, err := t.store.Stat()
 	m := s.cmap.Load()
 	st := wire.TargetStat{Capacity: uint64(u.Capacity), Used: uint64(u.Used), MapEpoch: m.Epoch}
-	st.ReadMethod, st.Discards = uint8(q.t.store.ReadMethod()), q.t.store.Discards()
-	if x := m.Target(q.t.id); x != nil {
+	st.ReadMethod, st.Discards = uint8(t.store.ReadMethod()), t.store.Discards()
+	if x := m.Target(t.id); x != nil {
 		st.State = uint8(x.State)
 	}
-	q.answer(wire.AppendTargetStat(q.head[:0], &st), err)
+	return st, err
 }
 
 // tooLong answers that a list of n bytes does not fit the reply.

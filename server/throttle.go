@@ -76,6 +76,8 @@ func classOf(op wire.Op, flags uint8, n int) (class int, ok bool) {
 		return 2*sizes + 1 + size, true
 	case op == wire.OpRead:
 		return size, true
+	case op == wire.OpPrepare && wire.AsksFlush(flags):
+		return 2 * sizes, true
 	case op == wire.OpPrepare:
 		return sizes + size, true
 	case op == wire.OpSync:

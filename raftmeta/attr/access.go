@@ -82,7 +82,7 @@ var rights = map[string]right{
 func clientFlags(op wire.Op, flags uint8) bool {
 	switch op {
 	case wire.OpPrepare: // the target accepts a repair only to replace a version that it finds corrupt
-		return flags&^(wire.FlagPartial|wire.FlagOrdered|wire.FlagOwed) == 0 || flags == wire.FlagRepair|wire.FlagComplete
+		return flags&^(wire.FlagPartial|wire.FlagOrdered|wire.FlagOwed|wire.FlagFlush) == 0 || flags == wire.FlagRepair|wire.FlagComplete
 	case wire.OpResolve:
 		return flags&wire.FlagSync == 0
 	case wire.OpScrub:

@@ -47,6 +47,7 @@ func TestWhatAClientMaySendToTargets(t *testing.T) {
 		may     bool
 	}{
 		{wire.OpPrepare, 7, wire.FlagPartial | wire.FlagOrdered | wire.FlagOwed, true},
+		{wire.OpPrepare, 7, wire.FlagPartial | wire.FlagFlush, true},
 		{wire.OpPrepare, 7, repair, true},
 		{wire.OpPrepare, 0, 0, false},
 		{wire.OpPrepare, 7, repair | wire.FlagReplace, false},

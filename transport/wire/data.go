@@ -33,6 +33,7 @@ import (
 // Then follow, by operation,
 //
 //	PREPARE   80 tag 16 | W 32 | length 4 | nseg 2 | ncrc 2 | 136 segment 12 x nseg | CRC 4 x ncrc | session 4 x others
+//	          flag 64 without flag 2, since version 9: answer when it is durable
 //	COMMIT    80 n 2 | reserved 6 | 88 entry 32 x n             (ABORT: the same; a server sets the slot's epoch)
 //	RETAG     80 old tag 16 | new tag 16 | 112
 //	READ      80 tag 16 | off 4 | n 4 | want 1 | ranges 1 | reserved 6 | 112 range 32 x ranges
@@ -102,7 +103,7 @@ import (
 //	            with flag 8: nothing, or cannot be repaired 1 | position 1 x odd shards
 //	PROBE       bytes 8 | ns to write and flush them 8 | ns to read them 8 | 24      of the disk; else nothing
 //	PREPARE     page number 8, or nothing: the newest page, of another client's kernel, that it made stale
-//	            (RETAG: the same)
+//	            (RETAG: the same); if it is durable: page number 8 | 8 as TARGET-STAT
 //	GATHER      tag 16 | flags 1 (1: it made pages stale) | reserved 7 | 24
 //	            the last one of a part; the others: nothing
 //	TRIM        as PREPARE, or page number 8 | count 4 | reserved 4 | 16 stripe 4 x count

@@ -65,6 +65,7 @@ func samples() map[string][]byte {
 		"listed":        AppendListed(nil, c.Key, 2),
 		"extent":        AppendExtent(nil, &Extent{Common: c, K: 4, M: 2, Unit: 1 << 20, Cell: 128 << 10}),
 		"extent reply":  AppendExtentReply(nil, 1<<33),
+		"flushed reply": AppendFlushed(nil, 7, &TargetStat{Capacity: 1 << 40, Used: 1 << 30, State: 1, MapEpoch: 9}),
 		"target stat":   AppendTargetStat(nil, &TargetStat{Capacity: 1 << 40, Used: 1 << 30, Shards: 77, State: 1, MapEpoch: 9}),
 		"stale epoch":   AppendStaleEpoch(nil, 4, 5),
 		"stale tag":     AppendTagReply(nil, tag(10)),
@@ -179,6 +180,12 @@ func redo(name string, b []byte) ([]byte, error) {
 	case "extent reply":
 		n, err := DecodeExtentReply(b)
 		return AppendExtentReply(nil, n), err
+	case "flushed reply":
+		s, flushed := DecodeFlushed(b)
+		if !flushed {
+			return nil, ErrHeader
+		}
+		return AppendFlushed(nil, PageNumber(b), &s), nil
 	case "target stat":
 		s, err := DecodeTargetStat(b)
 		return AppendTargetStat(nil, &s), err

@@ -23,6 +23,27 @@ const (
 // file (since version 2). It shares its bit with FlagBackground, which only servers send.
 const FlagOwed = FlagBackground
 
+// FlagFlush in a client's PREPARE asks the target to make the version durable before it answers (since version 9). It
+// shares its bit with FlagReplace, which needs FlagRepair.
+const FlagFlush = FlagReplace
+
+// AsksFlush reports whether the flags of a PREPARE have FlagFlush.
+func AsksFlush(flags uint8) bool { return flags&(FlagFlush|FlagRepair) == FlagFlush }
+
+// AppendFlushed encodes the reply of a PREPARE whose version is durable. page is as in AppendPageNumber.
+func AppendFlushed(b []byte, page uint64, s *TargetStat) []byte {
+	return AppendTargetStat(AppendPageNumber(b, page), s)
+}
+
+// DecodeFlushed decodes the reply of a PREPARE, and reports whether its version is durable.
+func DecodeFlushed(b []byte) (s TargetStat, flushed bool) {
+	if len(b) <= pageNumberSize {
+		return s, false
+	}
+	s, err := DecodeTargetStat(b[pageNumberSize:])
+	return s, err == nil
+}
+
 // Prepare is the header of a PREPARE, which stores a version of a shard.
 type Prepare struct {
 	Common

@@ -37,8 +37,8 @@ const (
 	hintAge  = 5 * time.Millisecond
 )
 
-// add queues a hint.
-func (c *commits) add(t rfs.TargetID, e wire.CommitEntry) {
+// add queues a hint. With now, the target's hints leave at once.
+func (c *commits) add(t rfs.TargetID, e wire.CommitEntry, now bool) {
 	c.mu.Lock()
 	h := c.by[t]
 	if h == nil {
@@ -48,7 +48,7 @@ func (c *commits) add(t rfs.TargetID, e wire.CommitEntry) {
 	h.entries = append(h.entries, e)
 	full := len(h.entries) == hintsMax
 	c.mu.Unlock()
-	if full {
+	if full || now {
 		c.ts.work.Background(func() { c.send(c.ts.work.Ctx, t, h) })
 		return
 	}

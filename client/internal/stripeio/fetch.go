@@ -79,6 +79,9 @@ func (o *Object) newFetch(stripe uint32, in int64, n int) (r *Fetch, need int64)
 	if r, _ = o.ts.fetches.Get().(*Fetch); r == nil {
 		r = &Fetch{ts: o.ts}
 	}
+	if !o.isRead.Load() { // a store by each reader would move the cache line
+		o.isRead.Store(true)
+	}
 	k := int(o.Layout.K)
 	if cap(r.pieces) < k {
 		r.pieces, r.done = make([]piece, k), make(chan int, k)

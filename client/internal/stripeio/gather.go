@@ -132,7 +132,7 @@ func (w *version) awaitGathered(ctx context.Context, g *wire.Gather, segs []wire
 	}
 	for _, l := range w.legs {
 		if r.Tag == g.Tag {
-			w.ts.commits.add(l.target, wire.CommitEntry{Key: o.key(w.stripe, l.shard), Kind: wire.Full, Tag: r.Tag})
+			w.ts.commits.add(l.target, wire.CommitEntry{Key: o.key(w.stripe, l.shard), Kind: wire.Full, Tag: r.Tag}, false)
 		}
 		if r.Pages {
 			o.outdate(l.target, allPages)

@@ -33,6 +33,7 @@ type Object struct {
 
 	account rfs.InodeID   // see For
 	stripes atomic.Uint32 // see Stripes; stored with mu held
+	isRead  atomic.Bool   // the client has fetched bytes of it
 
 	mu      sync.Mutex
 	sent    bool                    // at least one write was given a tag

@@ -9,6 +9,7 @@ import (
 
 	"rfs"
 	"rfs/placement"
+	"rfs/transport/wire"
 )
 
 // refusals tracks the pools in which a write-back has failed recently. Until one succeeds again, writes to such a pool
@@ -31,6 +32,13 @@ const tightTime = 30 * time.Second
 // A target with less than 1/nearlyFull of its space free is about to refuse bytes. That is a little more than it
 // reserves.
 const nearlyFull = 32
+
+// noteSpace takes a target's answer to a flush of writes to a pool.
+func (ts *Targets) noteSpace(p rfs.PoolID, st *wire.TargetStat) {
+	if st.Capacity-min(st.Used, st.Capacity) < st.Capacity/nearlyFull {
+		ts.refusals.expect(p)
+	}
+}
 
 // expect notes that the pool is about to refuse bytes.
 func (r *refusals) expect(p rfs.PoolID) {

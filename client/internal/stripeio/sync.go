@@ -176,13 +176,7 @@ func (touched Changes) targets(l rfs.Layout, m *placement.Map, pool *placement.P
 	want, enough = map[rfs.TargetID]bool{}, true
 	for c := range touched {
 		s := &pool.Slots[c.slot]
-		whole := 0
-		for i := range s.Members {
-			if m.Whole(s, i) {
-				whole++
-			}
-		}
-		all := c.only == 0 || c.in.First != s.Epoch || whole < len(s.Members) // a rebuild may have moved the bytes
+		all := c.only == 0 || c.in.First != s.Epoch || !isWhole(m, s) // a rebuild may have moved the bytes
 		for i, t := range liveMembers(m, s) {
 			if all || i+1 == c.only || i >= l.K {
 				want[t] = true
@@ -191,6 +185,22 @@ func (touched Changes) targets(l rfs.Layout, m *placement.Map, pool *placement.P
 		enough = enough && m.CanSync(pool, s)
 	}
 	return want, enough
+}
+
+// isWhole reports whether all members of a slot are up, and have every acknowledged write.
+func isWhole(m *placement.Map, s *placement.Slot) bool {
+	for i := range s.Members {
+		if !m.Whole(s, i) {
+			return false
+		}
+	}
+	return true
+}
+
+// takesFlushes reports whether a write to a slot is synced once the members of its write set have flushed their
+// PREPAREs. Their COMMITs need not be durable: a leader completes each version that all these members have taken.
+func takesFlushes(m *placement.Map, pool *placement.Pool, s *placement.Slot) bool {
+	return m.Has(placement.Version9) && isWhole(m, s) && m.CanSync(pool, s)
 }
 
 // syncTargets sends SYNC to the targets in want that are not in synced. It reports whether all have answered now, and
@@ -212,9 +222,7 @@ func (ts *Targets) syncTargets(ctx context.Context, pool rfs.PoolID, want, synce
 			if err == nil && rep.Status == wire.StatusOK && bad == nil {
 				synced[t] = true
 				newest = max(newest, st.MapEpoch)
-				if st.Capacity-min(st.Used, st.Capacity) < st.Capacity/nearlyFull {
-					ts.refusals.expect(pool)
-				}
+				ts.noteSpace(pool, &st)
 			} else {
 				all = false
 			}

@@ -166,7 +166,7 @@ func (ts *Targets) Tag() rfs.Tag {
 // not share a header.
 func (ts *Targets) call(ctx context.Context, id rfs.TargetID, op wire.Op, hdr []byte, src, dst transport.Buf) (_ transport.Reply, err error) {
 	seen := ts.target(id)
-	if p := seen.paceOf(op); p != nil {
+	if p := seen.paceOf(timedAs(op, hdr)); p != nil {
 		began := time.Now()
 		p.begin(began)
 		pause.Signal(ts.used)
@@ -177,6 +177,16 @@ func (ts *Targets) call(ctx context.Context, id rfs.TargetID, op wire.Op, hdr []
 		return transport.Reply{}, err
 	}
 	return ts.callOver(ctx, conn, seen, id, op, hdr, src, dst, nil)
+}
+
+// timedAs returns the operation among whose latencies that of a request counts.
+func timedAs(op wire.Op, hdr []byte) wire.Op {
+	if op == wire.OpPrepare {
+		if c, err := wire.DecodeCommon(hdr); err == nil && wire.AsksFlush(c.Flags) {
+			return wire.OpSync
+		}
+	}
+	return op
 }
 
 // ask is call without a payload to send, and reports a target that gives no answer.
@@ -208,7 +218,7 @@ func (ts *Targets) callOver(ctx context.Context, conn transport.Conn, seen *targ
 	}
 	now := time.Now()
 	seen.answered.Store(now.UnixNano())
-	seen.observe(op, now.Sub(begin))
+	seen.observe(timedAs(op, hdr), now.Sub(begin))
 	if op == wire.OpPrepare && rep.Status == wire.StatusNotFound {
 		ts.report(id, errElsewhere)
 	}

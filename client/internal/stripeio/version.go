@@ -38,6 +38,8 @@ type version struct {
 	// returns an error, the write fails.
 	above  func() error
 	source Source // as in Plan
+	// flushes says that the PREPAREs ask for a flush, and that all answers so far have confirmed it.
+	flushes bool
 
 	core    writeCore
 	slot    *placement.Slot
@@ -72,11 +74,12 @@ func (p *part) src() transport.Buf {
 }
 
 type answer struct {
-	leg    int
-	act    legAction
-	status wire.Status
-	newer  rfs.Tag
-	err    error // why no answer came
+	leg     int
+	act     legAction
+	status  wire.Status
+	flushed bool
+	newer   rfs.Tag
+	err     error // why no answer came
 }
 
 func (o *Object) newVersion(stripe uint32, kind wire.Kind) *version {
@@ -108,7 +111,7 @@ func (w *version) reset() {
 
 func (w *version) free() {
 	w.reset()
-	w.obj, w.slot, w.above, w.source, w.core = nil, nil, nil, nil, writeCore{}
+	w.obj, w.slot, w.above, w.source, w.flushes, w.core = nil, nil, nil, nil, false, writeCore{}
 	w.ts.versions.Put(w)
 }
 
@@ -177,7 +180,7 @@ func (w *version) members(ctx context.Context) error {
 			return err
 		}
 		if err == nil && m.CanWrite(pool, slot) {
-			w.slot = slot
+			w.slot, w.flushes = slot, w.flushes && takesFlushes(m, pool, slot)
 			w.legs = w.legs[:0]
 			for i, t := range liveMembers(m, slot) {
 				if w.w.Has(i) {
@@ -213,8 +216,8 @@ func (w *version) send(ctx context.Context) error {
 	}
 	for i := range w.legs { // data before parity: legs are in the order of positions
 		if act := w.core.next(i); act != actNone {
-			leg := w.legs[i]
-			w.ts.work.Start(func() { w.call(ctx, i, act, leg) })
+			leg, flush := w.legs[i], w.flushes
+			w.ts.work.Start(func() { w.call(ctx, i, act, leg, flush) })
 		}
 	}
 	w.legs = w.core.legs
@@ -266,6 +269,7 @@ func (w *version) patience(began time.Time) time.Duration {
 
 // receive passes an answer to the writeCore.
 func (w *version) receive(a answer) {
+	w.flushes = w.flushes && a.flushed
 	if a.err != nil {
 		w.ts.report(w.legs[a.leg].target, a.err)
 		w.core.lost(a.leg)
@@ -283,10 +287,13 @@ func (w *version) mayRecallLost(l leg) bool {
 	return w.slot.Lost.End > 0 && (w.slot.Members[l.shard] != l.target || w.slot.Syncing.Has(l.shard))
 }
 
-// call carries out one action of a leg.
-func (w *version) call(ctx context.Context, i int, act legAction, l leg) {
+// call carries out one action of a leg. Only a first PREPARE can ask for a flush.
+func (w *version) call(ctx context.Context, i int, act legAction, l leg, flush bool) {
 	p := &w.parts[l.shard]
 	c := w.common(l)
+	if flush {
+		c.Flags |= wire.FlagFlush
+	}
 	op, hdr, src := wire.OpPrepare, w.hdrs[i][:0], p.src()
 	if act == actRetag {
 		op, src = wire.OpRetag, nil
@@ -305,6 +312,10 @@ func (w *version) call(ctx context.Context, i int, act legAction, l leg) {
 		}
 	case rep.Status == wire.StatusOK || rep.Status == wire.StatusExist:
 		w.obj.outdate(l.target, wire.PageNumber(rep.Header))
+		var st wire.TargetStat
+		if st, a.flushed = wire.DecodeFlushed(rep.Header); a.flushed {
+			w.ts.noteSpace(c.Pool, &st)
+		}
 	}
 	w.answers <- a
 }
@@ -384,7 +395,7 @@ func (w *version) remap(ctx context.Context, b *pause.Growing) error {
 	return work.Pause(ctx, b.Next(), news)
 }
 
-// committed queues the COMMIT hints, and notes the slot and its epochs for the next SYNC.
+// committed queues the COMMIT hints, and notes the slot and its epochs for the next SYNC unless the version is durable.
 func (w *version) committed(in placement.Epochs) {
 	legs := w.core.legs
 	if w.core.done { // the slot's leader completed it, perhaps under a lower tag, and tells the members itself
@@ -395,8 +406,9 @@ func (w *version) committed(in placement.Epochs) {
 		}
 		legs = nil
 	}
+	now := w.flushes && w.obj.isRead.Load() // no SYNC takes the hints along, and a read of the version needs them
 	for _, l := range legs {
-		w.ts.commits.add(l.target, wire.CommitEntry{Key: w.obj.key(w.stripe, l.shard), Kind: w.kind, Tag: w.core.tag})
+		w.ts.commits.add(l.target, wire.CommitEntry{Key: w.obj.key(w.stripe, l.shard), Kind: w.kind, Tag: w.core.tag}, now)
 	}
 	if w.kind == wire.Full {
 		w.ts.counts.Full.Inc()
@@ -407,7 +419,7 @@ func (w *version) committed(in placement.Epochs) {
 	w.change = change{slot: w.slot.ID, in: in}
 	if w.core.done {
 		w.obj.touch(w.change)
-	} else {
+	} else if !w.flushes {
 		w.obj.touchShards(w.change, w.w)
 	}
 }

@@ -24,6 +24,8 @@ type Plan struct {
 	// Synced says that the caller syncs the bytes before anybody relies on them, so that the client needs no copy to
 	// send them again.
 	Synced bool
+	// Flush asks the targets to make the version durable before they answer. If all do, no SYNC has to follow.
+	Flush bool
 	// Source, if not nil, is asked before the write takes a tag, which puts it above the writes of other clients.
 	Source Source
 }
@@ -35,7 +37,7 @@ type Source interface{ Wanted() error }
 func (o *Object) Write(ctx context.Context, b *stripebuf.Buffer, p Plan) error {
 	w := o.newVersion(b.Stripe, p.Kind)
 	defer w.free()
-	w.source = p.Source
+	w.source, w.flushes = p.Source, p.Flush
 	if p.Together && w.checkWanted() == nil && w.writeTogether(ctx, b) == nil {
 		return nil
 	}
@@ -66,6 +68,7 @@ func (w *version) sendParts(ctx context.Context, b *stripebuf.Buffer, set rfs.Sh
 			if more, err := w.nextPartial(ctx, b, &at, masks); err != nil || !more {
 				return err
 			}
+			w.flushes = w.flushes && !at.hasMore(b) // several versions share one SYNC
 			return send()
 		})
 	}

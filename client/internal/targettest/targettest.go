@@ -416,6 +416,9 @@ func (t *Target) prepare(h wire.Common, hdr, src []byte) (wire.Status, []byte) {
 	}
 	t.Shards[h.Key] = append(t.Shards[h.Key], v)
 	t.sort(h.Key)
+	if wire.AsksFlush(h.Flags) {
+		return wire.StatusOK, wire.AppendFlushed(nil, 0, new(wire.TargetStat))
+	}
 	return wire.StatusOK, nil
 }
 

@@ -13,18 +13,19 @@ import (
 type bug string
 
 const (
-	drainingIsLost bug = "a draining target that is down counts as lost"
-	waitEnds       bug = "a resync stops waiting for one absent target"
-	noHolders      bug = "fsync does not wait for all holders"
-	writesBlindly  bug = "a slot takes writes while it awaits a target"
-	releasesAlone  bug = "old versions are released while too few members are up"
-	trimsAlone     bug = "a truncation ends once any k targets have it"
-	forgetsFloors  bug = "a resync passes no floors on"
-	trustsCopies   bug = "a copied floor counts as a TRIM"
-	syncsAlone     bug = "a resync makes only its own target flush"
-	dropsFolds     bug = "an unfinished fold is dropped while a holder is down"
-	anyHolder      bug = "a write with bad blocks is dropped if any holder lacks it"
-	asksNobody     bug = "a data target takes its first overlay by itself while the parity is away"
+	drainingIsLost  bug = "a draining target that is down counts as lost"
+	waitEnds        bug = "a resync stops waiting for one absent target"
+	noHolders       bug = "fsync does not wait for all holders"
+	writesBlindly   bug = "a slot takes writes while it awaits a target"
+	releasesAlone   bug = "old versions are released while too few members are up"
+	trimsAlone      bug = "a truncation ends once any k targets have it"
+	forgetsFloors   bug = "a resync passes no floors on"
+	trustsCopies    bug = "a copied floor counts as a TRIM"
+	syncsAlone      bug = "a resync makes only its own target flush"
+	dropsFolds      bug = "an unfinished fold is dropped while a holder is down"
+	anyHolder       bug = "a write with bad blocks is dropped if any holder lacks it"
+	flushesAnywhere bug = "a PREPARE with a flush counts as synced in any slot"
+	asksNobody      bug = "a data target takes its first overlay by itself while the parity is away"
 )
 
 func (s *state) view() (stripe.View, []rfs.TargetID) {
@@ -56,15 +57,16 @@ func (s *state) canSync(view *stripe.View) bool {
 
 func TestTheSearchFindsPlantedBugs(t *testing.T) {
 	for b, within := range map[bug]bounds{
-		drainingIsLost: {2, 1, 2, nil, drains, 4},
-		waitEnds:       {2, 2, 0, []kind{overlay}, crashes, 3},
-		noHolders:      {2, 2, 0, []kind{overlay}, crashes, 3},
-		writesBlindly:  {1, 1, 1, []kind{overlay}, 0, 2},
-		trimsAlone:     {1, 1, 0, []kind{trim}, 0, 2},
-		forgetsFloors:  {1, 1, 1, []kind{trim}, crashes | drains, 3},
-		trustsCopies:   {1, 1, 0, nil, strangeFloors, 1},
-		asksNobody:     {2, 2, 1, []kind{first}, 0, 2},
-		releasesAlone:  {2, 1, 0, []kind{full}, crashes, 3},
+		drainingIsLost:  {2, 1, 2, nil, drains, 4},
+		flushesAnywhere: {1, 1, 1, []kind{overlay}, allKinds, 3},
+		waitEnds:        {2, 2, 0, []kind{overlay}, crashes, 3},
+		noHolders:       {2, 2, 0, []kind{overlay}, crashes, 3},
+		writesBlindly:   {1, 1, 1, []kind{overlay}, 0, 2},
+		trimsAlone:      {1, 1, 0, []kind{trim}, 0, 2},
+		forgetsFloors:   {1, 1, 1, []kind{trim}, crashes | drains, 3},
+		trustsCopies:    {1, 1, 0, nil, strangeFloors, 1},
+		asksNobody:      {2, 2, 1, []kind{first}, 0, 2},
+		releasesAlone:   {2, 1, 0, []kind{full}, crashes, 3},
 	} {
 		b.wantFound(t, within)
 	}

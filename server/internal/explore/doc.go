@@ -4,8 +4,8 @@
 // The search calls the real transitions and planners of package placement, the real peer.Slot.View and the real
 // stripe.Resolver. It models only what carries their decisions out: the disks, and the writers.
 //
-//	free steps   write, fold, truncation, fsync, release of old versions, a reader's RESOLVE, a resync (whole or
-//	             interrupted), the leader's report, planned moves, the start of a target,
+//	free steps   write (also with a flush), fold, truncation, fsync, release of old versions, a reader's RESOLVE,
+//	             a resync (whole or interrupted), the leader's report, planned moves, the start of a target,
 //	             the admin's word that a dead disk is lost
 //	faults       a target stops, crashes, drains or dies; the site loses power; a writer dies within a write;
 //	             the COMMIT of a fold reaches only some members

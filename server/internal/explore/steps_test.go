@@ -189,7 +189,28 @@ func (s state) write(view *stripe.View, ids []rfs.TargetID, reached uint, next v
 	default:
 		s.writes[v] = write{epoch: sl.Epoch, blind: s.missesSynced(v, ids)}
 		next(s, "write", v)
+		s.flushPrepared(v, ids, next)
 	}
+}
+
+// flushPrepared takes the step of a write whose PREPAREs ask for a flush. It is synced without any COMMIT.
+func (s state) flushPrepared(v int, ids []rfs.TargetID, next visit) {
+	sl := s.slot()
+	for i := range sl.Members {
+		if !s.m.Whole(sl.Slot, i) && s.bug != flushesAnywhere {
+			return
+		}
+	}
+	if !s.m.Has(placement.Version9) || !s.m.CanSync(sl.Pool, sl.Slot) && s.bug != flushesAnywhere {
+		return
+	}
+	for _, t := range ids {
+		if d := &s.disks[number(t)]; d.now[v] != missing {
+			d.flushed = d.now
+		}
+	}
+	s.writes[v] = write{synced: true, blind: s.writes[v].blind}
+	next(s, "write with a flush", v)
 }
 
 // missesSynced reports whether no receiver of version v learns of some earlier synced one. With a clock that is behind,
