@@ -191,7 +191,7 @@ func TestReadAfterOwnWriteFetchesOnce(t *testing.T) {
 	})
 }
 
-// Short reads at random fetch each block once, and again only after a write to it.
+// Short reads at random fetch each block once, also if the client writes to it.
 func TestShortReadsAreRemembered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLoader(t, small(t), 4*mib)
@@ -201,8 +201,8 @@ func TestShortReadsAreRemembered(t *testing.T) {
 		}
 		l.change(10, 1)
 		l.sync()
-		if l.walk(0, 4*kib, 256*kib, 16); l.requests.Load() != 17 {
-			t.Errorf("%d READs, want 17", l.requests.Load())
+		if l.walk(0, 4*kib, 256*kib, 16); l.requests.Load() != 16 {
+			t.Errorf("%d READs, want 16", l.requests.Load())
 		}
 	})
 }

@@ -8,8 +8,8 @@ import (
 )
 
 // The client remembers the blocks of short reads that no kernel caches. One table serves all files. A file's blocks
-// take consecutive slots from a hashed start, and replace whatever was there. A write removes the blocks that it
-// changes, and File.Invalidate invalidates all of the file's.
+// take consecutive slots from a hashed start, and replace whatever was there. A write also changes the cached
+// blocks, and File.Invalidate invalidates all of the file's.
 
 // recentSlots is the size of the table. A full table takes 32 MiB of heap.
 const recentSlots = 8192
@@ -87,18 +87,18 @@ func (f *File) ReadRecent(p []byte, off int64) bool {
 	return len(p) == 0
 }
 
-// forgetRecent removes the blocks in one shard that a write of n bytes at offset in of a stripe has changed.
-func (f *File) forgetRecent(stripe uint32, shard uint8, in int64, n int) {
+// updateRecent changes the cached blocks in one shard, after a write of n bytes at offset in of b's stripe.
+func (f *File) updateRecent(b *Buffer, shard uint8, in int64, n int) {
 	if f.recent.id == 0 {
 		return
 	}
 	f.recent.puts++
-	start := int64(stripe)*f.layout.StripeSize() + in
+	start := b.Start() + in
 	stripebuf.EachPiece(f.layout, in, n, func(i uint8, _ uint32, at, n int) {
 		for x := Blocks(start+int64(at), n); i == shard && x.Len() > 0; x.Off += rfs.BlockSize {
 			s, key := f.lockSlot(x.Off)
 			if s.key == key {
-				s.bytes = s.bytes[:0]
+				b.Overlay(s.bytes, x.Off-b.Start())
 			}
 			s.mu.Unlock()
 		}

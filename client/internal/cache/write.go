@@ -41,7 +41,7 @@ func (f *File) Put(ctx context.Context, stripe uint32, i uint8, p []byte, in int
 		} else if !f.writeUnlocked(b, i, p, in) {
 			continue
 		}
-		f.forgetRecent(stripe, i, in, len(p))
+		f.updateRecent(b, i, in, len(p))
 		if !b.listed {
 			b.listed, b.pins, b.dirtySince = true, 1, time.Now()
 			f.Stripes().WillSend(stripe)
