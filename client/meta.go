@@ -77,6 +77,9 @@ type service interface {
 	Precede(ctx context.Context, ino rfs.InodeID) error
 	SettleOthers(ctx context.Context, dir rfs.InodeID) error
 
+	// syncs in one round trip (onetrip.go)
+	ReleaseWith(ino rfs.InodeID, mode attr.OpenMode, spec attr.CommitSpec)
+
 	// files that are written anew (overwrite.go)
 	EmptyFor(ctx context.Context, ino rfs.InodeID, stripes uint32) (attr.Attr, bool)
 	OverwriteFor(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode) (attr.OpenResult, rfs.InodeID)
@@ -164,6 +167,10 @@ func (onlyMeta) LearnLimits(context.Context, attr.Accounts)                   {}
 func (onlyMeta) Grow(context.Context, rfs.InodeID, int64, func() int64) error { return nil }
 func (onlyMeta) For(rfs.InodeID) *session.Client                              { return nil }
 func (onlyMeta) Unreported() []rfs.InodeID                                    { return nil }
+
+func (m onlyMeta) ReleaseWith(ino rfs.InodeID, mode attr.OpenMode, spec attr.CommitSpec) {
+	_, _ = m.CloseFile(context.Background(), ino, mode, spec)
+}
 
 func (m onlyMeta) SettleOthers(ctx context.Context, dir rfs.InodeID) error {
 	_, _, err := m.Readdir(ctx, dir, 0, 1, false)

@@ -238,7 +238,7 @@ func (fs *FS) endOpen(ctx context.Context, f *File) error {
 			spec.Unsent = 0
 		}
 	}
-	gone, left := ino.buffers.Err(), uint64(0)
+	gone, left, confirms := ino.buffers.Err(), uint64(0), ino.onlyConfirms()
 	// A target keeps a record of each TRIM, even if it has no shards of the file.
 	written := ino.stripes().Stripes() > 0 || ino.truncations.Any()
 	if ino.opens.Handles() == 0 && ino.grants.Cached() && gone == nil && ino.shortEnd() >= ino.size.Now() {
@@ -259,6 +259,8 @@ func (fs *FS) endOpen(ctx context.Context, f *File) error {
 	case gone != nil:
 	case spec == nil:
 		fs.meta.Release(ino.id, mode)
+	case confirms && err == nil:
+		fs.meta.ReleaseWith(ino.id, mode, *spec)
 	default:
 		a, failed := fs.meta.CloseFile(ctx, ino.id, mode, *spec)
 		if failed == nil {

@@ -246,7 +246,8 @@ func (rp *reporter) makeDurable(ctx context.Context) (err error) {
 // wroteInPlace reports whether the unreported writes have only overwritten bytes, so that readers find them with the
 // attributes that the service has already. mu is held.
 func (rp *reporter) wroteInPlace() bool {
-	return rp.extents.Bytes == 0 && rp.size.OnlyOverwritten(rp.filled.Known().End) && rp.filled.StillValid()
+	return rp.extents.Bytes == 0 && rp.size.OnlyOverwritten(rp.filled.Known().End) && rp.filled.IsFirm(rp.layout) &&
+		(rp.filled.KeepsLast() || !rp.size.Edited())
 }
 
 // settleLarge waits until the service knows the file's name and object, if largeFile bytes were written since it last

@@ -41,7 +41,7 @@ func (sy *syncer) sync(ctx context.Context, whole bool) error {
 		return err
 	}
 	hidden := sy.hiddenWrites()
-	if err := sy.buffers.Flush(ctx); err != nil {
+	if err := sy.flushAtOnce(ctx); err != nil {
 		return err
 	}
 	if sy.stripes().HasLost() { // before checkLosses asks

@@ -11,6 +11,7 @@ import (
 
 	"rfs/client"
 	"rfs/internal/simnet"
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
 	"rfs/transport"
 	"rfs/transport/wire"
@@ -140,4 +141,60 @@ func TestBurstsOfAppendsWaitSeldom(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A file's only user syncs short writes in one round trip, and its close waits for nobody.
+func TestAShortSyncTakesOneRoundTrip(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const trip = 2 * simnet.Latency
+		d := newCluster(t)
+		fs := newClient(t, d)
+		for i := range 20 { // until the client has its connections and the directory
+			f := createFile(t, fs, fmt.Sprint("/", i))
+			writeAt(t, f, pattern(1, 100), 0)
+			mustSync(t, f)
+		}
+		command := tripsOf(trip, 1, func(int) {
+			metatest.OK(t, createFile(t, fs, "/empty").Sync(t.Context()))
+		})
+		f, line := createFile(t, fs, "/db"), []byte("line\n")
+		for _, step := range []struct {
+			what  string
+			p     []byte
+			off   int64
+			trips int
+		}{
+			{"a new file", line, 0, command},
+			{"an append", line, 5, command},
+			{"a header", []byte("L"), 0, 1},
+			{"zeros at the end", []byte{1, 0}, 10, 1 + command},
+			{"another append", line, 12, command},
+		} {
+			writeAt(t, f, step.p, step.off)
+			if trips := tripsOf(trip, 1, func(int) { mustSync(t, f) }); trips != step.trips {
+				t.Errorf("%s took %d round trips, want %d", step.what, trips, step.trips)
+			}
+		}
+		if trips := tripsOf(trip, 1, func(int) { metatest.OK(t, f.Close(t.Context())) }); trips > 0 {
+			t.Errorf("the close took %d round trips", trips)
+		}
+		a, err := newClient(t, d).Getattr(t.Context(), f.Inode())
+		if want := (attr.Filled{End: 17, Last: 17}); a.Filled != want {
+			t.Errorf("the closed file has %+v, want %+v: %v", a.Filled, want, err)
+		}
+		f, err = fs.Open(t.Context(), f.Inode(), client.OpenRead|client.OpenWrite|client.OpenReadFirst|client.OpenSync)
+		metatest.OK(t, err)
+		defer func() { metatest.OK(t, f.Close(t.Context())) }()
+		mustSync(t, f) // the bytes that it has found may be unsynced
+		got := make([]byte, 4)
+		for round, word := range []string{"warm", "lane"} {
+			trips := tripsOf(trip, 1, func(int) {
+				writeAt(t, f, []byte(word), 0)
+				metatest.Must[int](t)(f.ReadAt(t.Context(), got, 0))
+			})
+			if round > 0 && trips != 1 || string(got) != word {
+				t.Errorf("a write with O_SYNC and its read took %d round trips, and gave %q", trips, got)
+			}
+		}
+	})
 }

@@ -207,6 +207,9 @@ func (w *writer) await(ctx context.Context, off int64, n int, err error) (int, e
 	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
+	if w.sync && !w.grows { // a new size is reported only after the write, and can then go beside a SYNC
+		ino.syncer.askFlush()
+	}
 	if end, failed := ino.buffers.Await(ctx, w.on, off+int64(n), w.sync); failed != nil {
 		n, err = int(max(end-off, 0)), failed
 	}

@@ -66,7 +66,7 @@ func (wb *writeBack) plan(b *cache.Buffer) plan {
 	// Owed bytes are not visible to others yet, because a closed new file is reported only after they are written.
 	p.changes = wb.size.Reported() > 0 && !wb.stripes().Owed.Load()
 	p.gaps = wb.syncs.HasGaps() && !wb.filled.Known().Gaps && !wb.stripes().Owed.Load()
-	p.shared, p.Source = wb.redirector.redirectionOf(b), b
+	p.shared, p.Source, p.Flush = wb.redirector.redirectionOf(b), b, b.Flushes && wb.grants.Alone()
 	wb.blank.Send(start + b.End())
 	return p
 }

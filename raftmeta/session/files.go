@@ -67,6 +67,13 @@ func (c *Client) Release(ino rfs.InodeID, mode attr.OpenMode) {
 	}
 }
 
+// ReleaseWith is CloseFile that does not wait for the service.
+func (c *Client) ReleaseWith(ino rfs.InodeID, mode attr.OpenMode, spec attr.CommitSpec) {
+	if c = c.For(ino); c.Session() != 0 {
+		c.names.Editor.Close(&metapb.CloseOne{Inode: uint64(ino), Mode: uint32(mode), Commit: c.commitOf(ino, &spec)}, nil)
+	}
+}
+
 // Commit reports a writer's size and times, and returns the attributes. If no other session can know the file yet, the
 // service hears of the size together with the name; Settle waits for that.
 func (c *Client) Commit(ctx context.Context, ino rfs.InodeID, spec attr.CommitSpec) (attr.Attr, error) {

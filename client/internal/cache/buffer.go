@@ -12,7 +12,8 @@ import (
 // begins. From then on its bytes do not change, and may be read without the lock.
 type Buffer struct {
 	stripebuf.Buffer
-	Passed bool // set by the Owner: other clients are writing the rest of the stripe now
+	Passed  bool // set by the Owner: other clients are writing the rest of the stripe now
+	Flushes bool // see File.AskFlush
 
 	file   *File
 	serial uint64 // sequence number among the file's buffers

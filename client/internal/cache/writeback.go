@@ -35,6 +35,13 @@ func (f *File) LaunchAll() {
 	}
 }
 
+// AskFlush marks the dirty buffers as ones that a sync waits for.
+func (f *File) AskFlush() {
+	for _, b := range f.dirty {
+		b.Flushes = true
+	}
+}
+
 // startAttempt starts an attempt to write b.
 func (f *File) startAttempt(b *Buffer) {
 	f.tries++

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"rfs"
 	"rfs/internal/grant"
 	"rfs/raftmeta/attr"
 )
@@ -118,11 +119,11 @@ func TestRangesEndWithARecallOrAFileLease(t *testing.T) {
 func TestFilledTracksTheLastByte(t *testing.T) {
 	var f Filled
 	f.Adopt(attr.Filled{End: 100, Last: 90})
-	if f.Write(10, 20, 20, true); !f.StillValid() {
+	if f.Write(10, 20, 20, true); !f.KeepsLast() {
 		t.Errorf("after a write before the last byte: %+v", f)
 	}
 	f.Write(200, 300, 300, false) // behind a hole
-	if f.Zero(80, 90); f.StillValid() {
+	if f.Zero(80, 90); f.KeepsLast() {
 		t.Errorf("after the last byte became zero: %+v", f)
 	}
 	if run := f.EndRun(); run != (attr.Run{To: 100}) || f.EndRun() != (attr.Run{}) {
@@ -215,5 +216,26 @@ func TestALateCutCounts(t *testing.T) {
 	size, cuts := s.Now(), s.Cuts()
 	if s.Truncate(&cut); size != 3000 || s.Now() != 1000 || s.Cuts() == cuts {
 		t.Errorf("the size went from %d to %d, and the cuts from %d to %d", size, s.Now(), cuts, s.Cuts())
+	}
+}
+
+func TestUnsureBytesAreFirmIfTheyShowTheirEnd(t *testing.T) {
+	l := rfs.Layout{K: 4, M: 2, Unit: 1 << 20, Cell: 4096}
+	for known, want := range map[attr.Filled]bool{
+		{End: 5000, Last: 10}:                            true,
+		{End: 5000, Last: 5000, Unsure: 904}:             true,
+		{End: 5000, Last: 5000, Unsure: 905}:             false,
+		{End: 5000, Last: 4999, Unsure: 10}:              false,
+		{End: 5000, Last: 5000, Unsure: 10, Doubt: true}: false,
+	} {
+		var f, before Filled
+		if f.Adopt(known); f.IsFirm(l) != want {
+			t.Errorf("%+v: firm is not %v", known, want)
+		}
+		before.Adopt(attr.Filled{End: known.Sure()})
+		before.Write(known.Sure(), known.End, known.Last, true)
+		if known.Unsure > 0 && !known.Doubt && before.WouldBeFirm(l, known.Sure(), known.End) != want {
+			t.Errorf("%+v: the prediction is not %v", known, want)
+		}
 	}
 }

@@ -81,10 +81,26 @@ func (f *Filled) EndRun() (run attr.Run) {
 // RunOrKnown returns the run, or if that is empty, one that repeats Known.
 func (f *Filled) RunOrKnown() attr.Run { return cmp.Or(f.run, f.knownRun()) }
 
-// StillValid reports whether Known has no unsure bytes, and the unreported writes have kept its last non-zero byte.
-// After a power failure, a reader would mistake a zero in that position for a lost append.
-func (f *Filled) StillValid() bool {
-	return f.known.Unsure == 0 && (f.known.Last == 0 || f.run.Last == f.known.Last)
+// KeepsLast reports whether the unreported writes have kept the last non-zero byte of Known. After a power failure, a
+// reader would mistake a zero in that position for a lost append.
+func (f *Filled) KeepsLast() bool { return f.known.Last == 0 || f.run.Last == f.known.Last }
+
+// IsFirm reports whether the file keeps all bytes of Known if the writer dies when the targets have them. A rebuild or
+// a fold drops the zeros at a file's end, and among unsure bytes these would pass for a gap. So unsure bytes are firm
+// only if they lie in one cell, and the last is not zero.
+func (f *Filled) IsFirm(l rfs.Layout) bool {
+	return f.known.Unsure == 0 || !f.known.Doubt && f.known.Last == f.known.End && inOneCell(l, f.Sure(), f.known.End)
+}
+
+// WouldBeFirm predicts IsFirm after a report of the given size, whose bytes from the offset unsent on are unsure.
+func (f *Filled) WouldBeFirm(l rfs.Layout, unsent, size int64) bool {
+	return f.run.From <= f.known.End && f.run.Last == size && inOneCell(l, max(unsent, f.Sure()), size)
+}
+
+func inOneCell(l rfs.Layout, off, end int64) bool {
+	_, in := l.Stripe(off)
+	_, _, n := l.Locate(in)
+	return end-off <= int64(n)
 }
 
 // Checked reports whether the file's end is known to have survived the losses up to an epoch.

@@ -52,6 +52,9 @@ func (s *Syncs) Hidden() uint64 {
 // SetForeign records whether other clients may have written the file.
 func (s *Syncs) SetForeign(foreign bool) { s.foreign = foreign }
 
+// HasForeign reports whether there may be foreign writes that no sync has covered.
+func (s *Syncs) HasForeign() bool { return s.foreign }
+
 // HearOfLoss takes the Raft index at which some fsync has reported a loss, and returns true if that is news. The first
 // open passes the file's Attr.Change, so that earlier reports are not.
 func (s *Syncs) HearOfLoss(index uint64) (news bool) {

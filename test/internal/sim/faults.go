@@ -216,6 +216,10 @@ func (c *cluster) heal(ctx context.Context) error {
 // lose ends a storage daemon for good, and waits until the cluster has rebuilt its data on the other targets by itself.
 func (c *cluster) lose(ctx context.Context, d *daemon, rng *rand.Rand) error {
 	c.crash(d, rng)
+	return c.awaitRebuild(ctx, d)
+}
+
+func (c *cluster) awaitRebuild(ctx context.Context, d *daemon) error {
 	ctx, cancel := context.WithTimeout(ctx, longestCall)
 	defer cancel()
 	for {

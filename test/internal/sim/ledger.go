@@ -114,9 +114,29 @@ func (b *ledger) edit(ctx context.Context, m *seat, rng *rand.Rand, next *promis
 			pause.For(ctx, millis(rng, oneOf(rng, 10, 800)))
 		} else if err = b.sync(ctx, f); err == nil && counts() {
 			b.promise(m, next)
+			err = b.commitOne(ctx, m, f, next, counts)
 		}
 	}
 	return cmp.Or(err, f.Close(ctx))
+}
+
+// commitOne follows an fsync with a short write and another fsync, which a lone writer does in one round trip.
+func (b *ledger) commitOne(ctx context.Context, m *seat, f *resume.File, next *promise, counts func() bool) error {
+	block := next.size
+	if !b.isLog && b.changes%2 == 0 {
+		block = int(b.changes) % (next.size + 1)
+	}
+	if next.size+4*stripeBlocks > ledgerBlocks {
+		return nil
+	}
+	err := b.write(ctx, f, next, block, 1)
+	if b.isBroken = b.isBroken || errors.Is(err, rfs.ErrCorrupt); err != nil {
+		return err
+	}
+	if err = b.sync(ctx, f); err == nil && counts() {
+		b.promise(m, next)
+	}
+	return err
 }
 
 // touch truncates the file, or writes one block at or behind its end, and syncs that.
