@@ -104,6 +104,7 @@ type FS struct {
 	cache    *cache.Cache
 
 	packs     pack.Writer
+	convoys   pack.Convoys
 	readPacks pack.Reader
 	publisher pack.Publisher
 	copier    *extent.Copier
@@ -165,7 +166,7 @@ func New(ctx context.Context, cfg Config) (*FS, error) {
 		Recall:     fs.recall,
 		Yield:      fs.yield,
 		SizeWanted: fs.sizeWanted,
-		Reporting:  fs.packs.TryWrite,
+		Reporting:  fs.beforeReport,
 		Lost:       fs.sessionLost,
 	}
 	if fs.complete {

@@ -157,7 +157,9 @@ func (f *File) Sync(ctx context.Context) error {
 	if err := f.ino.fs.awaitOwed(ctx, f.ino.id); err != nil {
 		return err
 	}
+	end := f.joinConvoy(ctx)
 	err := f.reportErrors(f.ino.syncer.sync(ctx, true))
+	end()
 	if err == nil {
 		err = f.ino.stale.await(ctx)
 	}

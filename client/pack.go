@@ -32,10 +32,15 @@ func (f *File) closeBehind(closed bool) bool {
 	}
 	ino.mu.Lock()
 	defer ino.mu.Unlock()
+	why := pack.Flushed
+	if closed {
+		why = pack.Closed
+		ino.deferred.noteEnd()
+	}
 	small := ino.deferred.packContent().Buffer != nil
 	// Larger files are excluded, because they could fill the targets before any close reports the lack of space.
 	middle := ino.size.Now() < min(ino.layout.StripeSize(), largeFile) && ino.deferred.isWrittenInOrder()
-	if f.closed || !small && !middle || !ino.fs.packs.Add((*heldFile)(f), ino.size.Now(), closed) {
+	if f.closed || !small && !middle || !ino.fs.packs.Add((*heldFile)(f), ino.size.Now(), why) {
 		return false
 	}
 	ino.deferred.begin()
@@ -56,7 +61,9 @@ func (f *File) closeBehind(closed bool) bool {
 type deferredClose struct {
 	*fileState
 
-	since time.Time // when the bytes became owed; guarded by mu
+	// mu guards these fields.
+	since    time.Time // when the bytes became owed
+	syncedAt uint64    // filestate.Size.Edits at an fsync that a convoy could have taken, or 0 (convoy.go)
 }
 
 // begin marks the file's bytes as owed. mu is held.
@@ -190,7 +197,8 @@ func (f *heldFile) endWritten() bool {
 	}
 	o.Covered(mark)
 	o.Reported(o.UnreportedClock())
-	f.closeAt(attr.Place{})
+	f.placeAt(attr.Place{})
+	f.closeWithReport()
 	(*File)(f).reportAccess()
 	return true
 }
@@ -238,10 +246,16 @@ func (fs *FS) endPacked(p *pack.Pack) {
 		if isIdle {
 			defer ino.gate.unlock(exclusively)
 		}
+		if isIdle && m.Open { // the answer to a report under way would lack the place
+			if isIdle = ino.attrs.tryBeginTurn(); isIdle {
+				defer ino.attrs.endTurn()
+			}
+		}
 		ino.mu.Lock()
+		isIdle = isIdle && !(m.Open && (f.closed || ino.grants.InUse()))
 		if isIdle && fs.opening[ino.id] == 0 && ino.deferred.packContent() == m.Content {
 			x := f.report()
-			x.Spec.Place, x.Spec.Unsynced = new(m.Place), p.Stripes.Unsynced()
+			x.Spec.Place, x.Spec.Unsynced, x.Open = new(m.Place), p.Stripes.Unsynced(), m.Open
 			list = append(list, x)
 		}
 	}
@@ -251,22 +265,31 @@ func (fs *FS) endPacked(p *pack.Pack) {
 		f := m.File.(*heldFile)
 		if m.Ended = done[f.ino.id]; m.Ended {
 			f.Stripes().MovedTo(p.Stripes)
-			f.closeAt(m.Place)
+			f.placeAt(m.Place)
+		}
+		closes := m.Ended && !m.Open
+		if closes {
+			f.closeWithReport()
 		}
 		f.ino.mu.Unlock()
-		if m.Ended {
+		if closes {
 			fs.forgetLater(f.ino.id)
 		}
 	}
 }
 
-// closeAt closes the handle after the session has accepted the file's size and place. mu is held.
-func (f *heldFile) closeAt(at attr.Place) {
+// placeAt is called when the session has accepted the file's size and place. mu is held.
+func (f *heldFile) placeAt(at attr.Place) {
 	ino := f.ino
 	ino.buffers.Discard()
 	ino.stripes().Owed.Store(false)
 	ino.size.EndReportWithName(at)
-	ino.opens.CloseWithName()
 	ino.filled.EndRun()
-	f.left = ino.size.Change()
+	ino.blank.Inherit(ino.size.Now())
+}
+
+// closeWithReport ends a handle whose close was a part of that report. mu is held.
+func (f *heldFile) closeWithReport() {
+	f.ino.opens.CloseWithName()
+	f.left = f.ino.size.Change()
 }

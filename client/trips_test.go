@@ -2,13 +2,16 @@ package client_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"rfs"
 	"rfs/client"
 	"rfs/internal/simnet"
 	"rfs/raftmeta/attr"
@@ -195,6 +198,51 @@ func TestAShortSyncTakesOneRoundTrip(t *testing.T) {
 			if round > 0 && trips != 1 || string(got) != word {
 				t.Errorf("a write with O_SYNC and its read took %d round trips, and gave %q", trips, got)
 			}
+		}
+	})
+}
+
+// Ranks that keep making synced files share one pack in each round, and need no SYNC.
+func TestRanksSharePacksForSyncedFiles(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const ranks, rounds = 16, 20
+		var prepares, syncs atomic.Int32
+		fs := newClientWith(t, newCluster(t), client.Config{Transport: &tap{
+			call: func(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf, send metatest.Call) (transport.Reply, error) {
+				if op == wire.OpPrepare {
+					prepares.Add(1)
+				} else if op == wire.OpSync {
+					syncs.Add(1)
+				}
+				return send(ctx, op, hdr, src, dst)
+			},
+		}})
+		dir := metatest.Must[attr.Attr](t)(fs.Mkdir(t.Context(), rfs.RootInode, "d", 0o755, 0, 0))
+		const trip = 2 * simnet.Latency
+		var trips [ranks * rounds]int
+		run := func(prefix string) {
+			tripsOf(trip, ranks, func(rank int) {
+				for n := range rounds {
+					name := fmt.Sprint(prefix, rank, "-", n)
+					f, _, err := fs.Create(t.Context(), dir.Inode, name, attr.CreateSpec{Mode: 0o644}, client.OpenWrite)
+					metatest.OK(t, err)
+					writeAt(t, f, pattern(1, 4096), 0)
+					trips[rank*rounds+n] = tripsOf(trip, 1, func(int) {
+						metatest.OK(t, errors.Join(f.Sync(t.Context()), f.Close(t.Context())))
+					})
+				}
+			})
+		}
+		run("warm")
+		command := tripsOf(trip, 1, func(int) { mustSync(t, createFile(t, fs, "/d/empty")) })
+		prepares.Store(0)
+		syncs.Store(0)
+		run("steady")
+		slices.Sort(trips[:])
+		// Without packs, each file takes three PREPAREs.
+		if median := trips[len(trips)/2]; median > 1+command || int(prepares.Load()) > len(trips) || syncs.Load() > 0 {
+			t.Errorf("%d files took %d PREPAREs and %d SYNCs, and the median %d round trips; a command takes %d",
+				len(trips), prepares.Load(), syncs.Load(), median, command)
 		}
 	})
 }

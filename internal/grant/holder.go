@@ -64,6 +64,9 @@ func (h *Holder) EndUse(now func() time.Time) {
 	}
 }
 
+// InUse reports whether an operation is between BeginUse and EndUse.
+func (h *Holder) InUse() bool { return h.users > 0 }
+
 // After ReachEnd, a file is given up endShare times sooner.
 const endShare = 8
 

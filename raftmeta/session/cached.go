@@ -64,7 +64,7 @@ func (c *Client) ReleaseName(ino rfs.InodeID) { c.For(ino).backlog.ReleaseName(i
 func (c *Client) BeginPack(last rfs.InodeID) bool { return c.For(last).backlog.BeginPack(last) }
 
 // A PackedFile is one file in a pack, for PackFiles: its Inode, a Spec that has the Place, and Settled, which says
-// that the file was not written since its attributes were last changed.
+// that the file was not written since its attributes were last changed. With Open, the file is not closed.
 type PackedFile = dircache.PackedFile
 
 // PackFiles closes files after HoldName, once their bytes are in packs or, from cluster version 7 on, in their own

@@ -18,7 +18,7 @@
 //   - The service learns a file's place only after the targets have the pack. If the client crashes before, the file
 //     is lost together with its name, and an overwritten file keeps its old content.
 //   - A pack never changes. What a client has read from it is valid for as long as the file's attributes name it.
-//   - A file that is opened again, changed or synced before Writer.End gets no place. It is written to its own object.
+//   - A file that is opened again or changed before Writer.End gets no place. It is written to its own object.
 //   - A file leaves its pack only when its copy is durable. A pack is deleted when its last file has left.
 //
 // # Full targets
@@ -30,5 +30,6 @@
 // # Other users
 //
 // A new file that is too large for a pack, but shorter than a stripe, also waits in the Writer while its own shards
-// are on their way. A Publisher makes packs for gateways, which need the bytes durable before the names appear.
+// are on their way. Convoys put files into packs at their fsync. A Publisher makes packs for gateways, which need the
+// bytes durable before the names appear.
 package pack

@@ -92,14 +92,14 @@ func (f *file) WriteAlone(context.Context, bool) error {
 }
 
 // add has a new file of n bytes wait for a pack.
-func (r *rig) add(n int, closed bool) *file {
+func (r *rig) add(n int, why Reason) *file {
 	id := rfs.InodeID(100 + len(r.files))
 	f := &file{stripes: r.writer.Targets.Object(id, r.cluster.Layout), bytes: bytes.Repeat([]byte{byte(id), 1, 2}, n)[:n]}
 	var mu sync.Mutex
 	buffers := r.writer.Cache.NewFile(f.stripes, nil, &mu)
 	r.t.Cleanup(buffers.Discard)
 	b, err := buffers.Put(r.t.Context(), 0, 0, f.bytes, 0, cache.Manner{})
-	if err != nil || !r.writer.Add(f, int64(n), closed) {
+	if err != nil || !r.writer.Add(f, int64(n), why) {
 		r.t.Fatal("the file was not accepted:", err)
 	}
 	f.content, r.files = Content{Buffer: b, Size: int64(n)}, append(r.files, f)
@@ -119,7 +119,7 @@ func (r *rig) calls(op wire.Op) (n int) {
 func TestFilesSharePacks(t *testing.T) {
 	r := start(t)
 	for range 20 {
-		r.add(5000, true)
+		r.add(5000, Closed)
 	}
 	if again := r.writer.Write(t.Context()); again || r.calls(wire.OpPrepare) != 6+5 { // the second pack has three data shards
 		t.Fatalf("again %v, after %d PREPAREs", again, r.calls(wire.OpPrepare))
@@ -139,9 +139,9 @@ func TestFilesSharePacks(t *testing.T) {
 // A file that is still open is written alone. So are the files of a pack in which one has changed.
 func TestFilesThatAreWrittenAlone(t *testing.T) {
 	r := start(t)
-	r.add(100, false)
-	r.add(100, true)
-	r.add(100, true).changing = true
+	r.add(100, Flushed)
+	r.add(100, Closed)
+	r.add(100, Closed).changing = true
 	r.writer.Write(t.Context())
 	for i, f := range r.files {
 		if f.alone != 1 || f.place.Pack != 0 {
@@ -153,7 +153,7 @@ func TestFilesThatAreWrittenAlone(t *testing.T) {
 func TestRefusedFileWaitsOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := start(t)
-		f := r.add(100, false)
+		f := r.add(100, Flushed)
 		for _, f.refusal = range []error{rfs.ErrNoSpace, nil} {
 			if again := r.writer.Write(t.Context()); again != (f.refusal != nil) {
 				t.Errorf("after the answer %v: again %v", f.refusal, again)
@@ -172,8 +172,8 @@ func TestSlowTargetsStopPacks(t *testing.T) {
 		for _, s := range r.cluster.Stores {
 			s.Silent = true
 		}
-		f := r.add(100, true)
-		if r.writer.Write(t.Context()); f.alone != 1 || r.writer.Add(f, 100, true) {
+		f := r.add(100, Closed)
+		if r.writer.Write(t.Context()); f.alone != 1 || r.writer.Add(f, 100, Closed) {
 			t.Error("the writer still relies on packs")
 		}
 	})
@@ -181,7 +181,7 @@ func TestSlowTargetsStopPacks(t *testing.T) {
 
 func TestCopyOut(t *testing.T) {
 	r := start(t)
-	f := r.add(5000, true)
+	f := r.add(5000, Closed)
 	if err := r.reader.CopyOut(t.Context(), f.stripes, time.Now().UnixNano(), f.bytes, nil); err != nil {
 		t.Fatal(err)
 	}

@@ -66,7 +66,8 @@ type Member struct {
 	File    File
 	Content Content // the content that was copied into the pack
 	Place   attr.Place
-	Ended   bool // set by Writer.End: the name has its place, and the handle is closed
+	Open    bool // the program waits for an fsync, and keeps its handle
+	Ended   bool // set by Writer.End: the name has its place, and the handle is closed unless it stays Open
 }
 
 // A Pack is a stripe with the bytes of several files.
@@ -82,8 +83,8 @@ type Writer struct {
 	Targets *stripeio.Targets
 	Cache   *cache.Cache
 	Work    *work.Group
-	// End is called when a pack is on its targets. It closes the members, except those that were changed or opened
-	// meanwhile.
+	// End is called when a pack is on its targets. It gives the members their places, except those that were
+	// changed or opened meanwhile.
 	End func(*Pack)
 	// Turn has a weight of 1. It is held during a write, which waits for targets.
 	Turn *semaphore.Weighted
@@ -94,14 +95,23 @@ type Writer struct {
 	slow    time.Time // Add refuses files until then
 }
 
+// A Reason says what the program has done with a queued file.
+type Reason uint8
+
+const (
+	Flushed Reason = iota // it has closed one descriptor: the file goes to its own object unless a close follows
+	Synced                // it waits for an fsync: the file's pack asks for a flush
+	Closed
+)
+
 type waiter struct {
-	file   File
-	closed bool // the program has closed the file, not just flushed it
+	file File
+	why  Reason
 }
 
 // Add queues a file for the next Write, and withholds its name. It returns false if the caller has to write the file
 // itself.
-func (w *Writer) Add(f File, size int64, closed bool) bool {
+func (w *Writer) Add(f File, size int64, why Reason) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if _, again := w.waiting[f.Stripes()]; again {
@@ -113,7 +123,7 @@ func (w *Writer) Add(f File, size int64, closed bool) bool {
 		return false
 	}
 	w.bytes += size
-	w.put(waiter{f, closed})
+	w.put(waiter{f, why})
 	return true
 }
 
@@ -122,7 +132,7 @@ func (w *Writer) put(x waiter) {
 	if w.waiting == nil {
 		w.waiting = map[*stripeio.Object]waiter{}
 	}
-	if o := x.file.Stripes(); !w.waiting[o].closed {
+	if o := x.file.Stripes(); w.waiting[o].why != Closed {
 		w.waiting[o] = x
 	}
 }
@@ -201,7 +211,7 @@ func (w *Writer) write() bool {
 }
 
 func (w *Writer) writeAlone(ctx context.Context, x waiter) error {
-	err := x.file.WriteAlone(ctx, x.closed)
+	err := x.file.WriteAlone(ctx, x.why == Closed)
 	if err != nil {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -210,12 +220,12 @@ func (w *Writer) writeAlone(ctx context.Context, x waiter) error {
 	return err
 }
 
-// divide puts the closed files into packs.
+// divide puts the closed and the synced files into packs.
 func (w *Writer) divide(files []waiter) (packs []*Pack) {
 	open := map[rfs.PoolID]*Pack{}
 	for _, x := range files {
-		o, m := x.file.Stripes(), Member{File: x.file}
-		if x.closed {
+		o, m := x.file.Stripes(), Member{File: x.file, Open: x.why == Synced}
+		if x.why != Flushed {
 			x.file.Content(func(c Content) { m.Content = c })
 		}
 		if m.Content.Buffer == nil || !w.Names.HoldName(o.File) { // HoldName fails if the file was removed
@@ -264,7 +274,8 @@ func (w *Writer) send(ctx context.Context, p *Pack) bool {
 		m.Place.Pack, m.Place.Start, files[i] = p.Stripes.ID, b.Layout.Start, m.File.Stripes().File
 	}
 	ctx = fair.With(ctx, last.Stripes().Writer())
-	return w.Names.BeginPack(last.Stripes().File) && p.Stripes.Write(ctx, b, stripeio.Plan{Kind: wire.Full, Files: files}) == nil
+	plan := stripeio.Plan{Kind: wire.Full, Files: files, Flush: slices.ContainsFunc(p.Members, func(m Member) bool { return m.Open })}
+	return w.Names.BeginPack(last.Stripes().File) && p.Stripes.Write(ctx, b, plan) == nil
 }
 
 // newBuffer returns the memory for a pack of the given size, or nil if none is free.

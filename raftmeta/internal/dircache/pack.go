@@ -61,6 +61,8 @@ type PackedFile struct {
 	Spec  attr.CommitSpec // covers all writes, and has the Place if the file is in a pack
 	// Settled says that the file was not written since its attributes were last changed.
 	Settled bool
+	// Open says that the file stays open. A Close follows as for any other file.
+	Open bool
 }
 
 // noteMade updates q.made for a change that was just added. q.mu is held.
@@ -178,8 +180,8 @@ func (q *Backlog) BeginPack(last rfs.InodeID) bool {
 	return false
 }
 
-// PackFiles closes files whose names are withheld and whose bytes are on the targets. It returns the files that it
-// has closed. The others have changed meanwhile, and need an ordinary close.
+// PackFiles reports and closes files whose names are withheld and whose bytes are on the targets. It returns the files
+// that it has accepted. The others have changed meanwhile, and need an ordinary close.
 func (ed *Editor) PackFiles(files []PackedFile, commitOf func(rfs.InodeID, *attr.CommitSpec) *metapb.Commit) map[rfs.InodeID]bool {
 	ed.mu.Lock()
 	defer ed.mu.Unlock()
@@ -194,11 +196,15 @@ func (ed *Editor) PackFiles(files []PackedFile, commitOf func(rfs.InodeID, *attr
 		}
 		commit := commitOf(x.Inode, &x.Spec)
 		timesSet := q.pack(x, commit)
-		ed.opens.end(x.Inode, attr.OpenWrite)
+		if !x.Open {
+			ed.opens.end(x.Inode, attr.OpenWrite)
+		}
 		if done[x.Inode] = true; f == nil { // the directory is being given back
 			continue
 		}
-		f.writers--
+		if !x.Open {
+			f.writers--
+		}
 		a := f.attr
 		f.attr.Commit(commit)
 		if timesSet {
@@ -234,7 +240,11 @@ func (l lockedBacklog) mayPack(x *PackedFile, delegated bool, last uint64) bool 
 // follows, whose times take precedence over those of the commit.
 func (l lockedBacklog) pack(x *PackedFile, commit *metapb.Commit) (timesSet bool) {
 	m := l.q.made[x.Inode]
-	m.create.Open, m.create.Commit = 0, commit
+	if m.create.Commit = commit; x.Open {
+		m.sealed = true // a report that the file has left the pack must not overtake the pack's other files
+	} else {
+		m.create.Open = 0
+	}
 	for _, op := range m.later {
 		if since := op.GetCommit().GetUnsynced(); since != 0 { // targets may have lost writes since then
 			commit.Unsynced = min(commit.GetUnsynced(), since)

@@ -16,6 +16,7 @@ var probes = []insertion{
 	{"client/internal/stripeio/resend.go", "func (c *Copy) resend(", "resend"},
 	{"client/filled.go", "case absent && end > 0:", "cut-back"},
 	{"client/torn.go", "er.vouch()\n\t\treturn nil\n\t}", "cut-torn"},
+	{"client/internal/stripeio/version.go", "a.flushed {", "prepare-flushed"},
 	{"client/resume/resume.go", "fs.term.Store(next)", "resume"},
 	{"raftmeta/internal/keeper/repack.go", "func (t *term) copyPack(", "repack"},
 	{"raftmeta/state/fallbacks.go", "func (fb *fallbacks) release(", "replaced-file-goes"},

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
+	"path"
 	"slices"
 	"sync"
 	"testing"
@@ -11,6 +13,7 @@ import (
 
 	"rfs/client"
 	"rfs/placement"
+	"rfs/raftmeta/attr"
 )
 
 func TestSyncOutlastsAPowerCut(t *testing.T) {
@@ -135,4 +138,110 @@ func TestAWriterDiesWithinASyncInOneTrip(t *testing.T) {
 		b.put("log", []byte("three\n"))
 		b.expect("log", []byte("one\nthree\n"))
 	})
+}
+
+// Ranks sync new files in shared packs. Some go on to use their open files, and then all lose their power.
+func TestFilesThatAreSyncedTogether(t *testing.T) {
+	type step func(a actor, f *client.File, name string, had []byte) (has []byte, err error)
+	appends := func(a actor, f *client.File, _ string, had []byte) ([]byte, error) {
+		_, err := f.WriteAt(a.s.ctx, []byte("more"), int64(len(had)))
+		return append(had, "more"...), errors.Join(err, f.Sync(a.s.ctx))
+	}
+	steps := []step{
+		func(_ actor, _ *client.File, _ string, had []byte) ([]byte, error) { return had, nil },
+		appends,
+		func(a actor, f *client.File, _ string, had []byte) ([]byte, error) {
+			_, err := f.WriteAt(a.s.ctx, []byte("!"), 0)
+			had[0] = '!'
+			return had, errors.Join(err, f.Sync(a.s.ctx))
+		},
+		func(a actor, f *client.File, _ string, had []byte) ([]byte, error) {
+			return had[:3], errors.Join(f.Truncate(a.s.ctx, 3), f.Sync(a.s.ctx))
+		},
+		func(a actor, f *client.File, _ string, had []byte) ([]byte, error) {
+			return append(had, 0, 0), errors.Join(f.Truncate(a.s.ctx, int64(len(had)+2)), f.Sync(a.s.ctx))
+		},
+		func(a actor, f *client.File, name string, had []byte) ([]byte, error) {
+			a.expect(name, had)
+			return appends(a, f, name, had)
+		},
+		func(a actor, f *client.File, name string, had []byte) ([]byte, error) {
+			_, err := f.WriteAt(a.s.ctx, []byte("?"), 5)
+			had[5] = '?'
+			a.s.actor("reader").expect(name, had)
+			return had, errors.Join(err, f.Sync(a.s.ctx))
+		},
+		func(a actor, _ *client.File, name string, _ []byte) ([]byte, error) {
+			dir, err := a.Walk(a.s.ctx, "/d/"+path.Dir(name))
+			a.s.must(err)
+			_, err = a.Unlink(a.s.ctx, dir.Inode, path.Base(name))
+			return nil, errors.Join(err, a.SyncDir(a.s.ctx, dir.Inode))
+		},
+	}
+	for _, overwrites := range variants(false, true) {
+		tellSeed(t, 2, placement.Version9, func(s *story) {
+			a, wants := s.actor("a"), map[string][]byte{}
+			isUnpacked := func(f *client.File) bool {
+				at, err := a.Getattr(s.ctx, f.Inode())
+				return err != nil || at.Place.Pack == 0
+			}
+			for round, packed := 0, false; !packed; round++ {
+				if round == 30 {
+					s.Fatal("no round has put all its files into packs; they are overwritten:", overwrites)
+				}
+				files := a.syncTogether(fmt.Sprint(round), len(steps), overwrites)
+				packed = !slices.ContainsFunc(files, isUnpacked)
+				for i, f := range files {
+					name, err := fmt.Sprint(round, "/", i), error(nil)
+					if wants[name] = numbered(i); packed {
+						wants[name], err = steps[i](a, f, name, wants[name])
+					} else {
+						err = f.Close(s.ctx)
+					}
+					s.must(err)
+				}
+			}
+			s.powerCut(a)
+			b := s.actor("b")
+			for _, name := range slices.Sorted(maps.Keys(wants)) {
+				if wants[name] != nil {
+					b.expect(name, wants[name])
+				}
+			}
+		})
+	}
+}
+
+func numbered(file int) []byte { return bytes.Repeat(fmt.Append(nil, file, ","), 100) }
+
+// syncTogether writes and syncs n numbered files in a new directory at once, and leaves them open.
+func (a actor) syncTogether(dir string, n int, overwrites bool) []*client.File {
+	s, files := a.s, make([]*client.File, n)
+	d, err := a.Mkdir(s.ctx, s.dir, dir, 0o755, 0, 0)
+	s.must(err)
+	for i := range files {
+		files[i], _, err = a.Create(s.ctx, d.Inode, fmt.Sprint(i), attr.CreateSpec{Mode: 0o644}, client.OpenWrite)
+		if s.must(err); overwrites {
+			_, err = files[i].WriteAt(s.ctx, letters(1000), 0)
+			s.must(errors.Join(err, files[i].Close(s.ctx)))
+		}
+	}
+	if overwrites {
+		s.must(a.SyncDir(s.ctx, d.Inode))
+		for i, f := range files {
+			files[i], err = a.Open(s.ctx, f.Inode(), client.OpenWrite|client.OpenTruncate)
+			s.must(err)
+		}
+	}
+	var all sync.WaitGroup
+	for i, f := range files {
+		all.Go(func() {
+			_, err := f.WriteAt(s.ctx, numbered(i), 0)
+			if err = errors.Join(err, f.Sync(s.ctx)); err != nil {
+				s.Error(err)
+			}
+		})
+	}
+	all.Wait()
+	return files
 }

@@ -1,0 +1,58 @@
+package client
+
+import (
+	"context"
+
+	"rfs/client/internal/pack"
+)
+
+// The fsyncs of new small files share packs when many run at once (pack.Convoys). Such a file enters its pack while it
+// is open. Reads assume that files only leave packs, so the file's one handle must be for writing alone, and no call
+// may be using it. Its next change takes it out of the pack again, like any other packed file.
+
+// joinConvoy begins an fsync, and the caller calls end after it. The file may be in a pack when it returns.
+func (f *File) joinConvoy(ctx context.Context) (end func()) {
+	ino, fs := f.ino, f.ino.fs
+	ino.mu.Lock()
+	ino.deferred.noteChange()
+	small := f.flags&OpenRead == 0 && f.IsWriter() && ino.deferred.packContent().Buffer != nil && ino.worksAlone()
+	if small = small && fs.tracksLosses(); small {
+		ino.deferred.syncedAt = ino.size.Edits()
+	}
+	ino.mu.Unlock()
+	if !small {
+		return func() {}
+	}
+	return fs.convoys.Begin(ctx, f.queueSynced, func() { fs.packs.Write(ctx) })
+}
+
+// queueSynced offers the file for the next pack.
+func (f *File) queueSynced() {
+	ino := f.ino
+	ino.mu.Lock()
+	defer ino.mu.Unlock()
+	if !f.closed && ino.deferred.packContent().Buffer != nil && ino.fs.packs.Add((*heldFile)(f), ino.size.Now(), pack.Synced) {
+		ino.deferred.begin()
+	}
+}
+
+// noteChange tells the convoys if the file has changed since its first fsync. mu is held.
+func (dc *deferredClose) noteChange() {
+	if dc.syncedAt != 0 && dc.syncedAt != dc.size.Edits() {
+		dc.noteEnd()
+	}
+}
+
+// noteEnd tells the convoys whether the file has changed since its first fsync, once. mu is held.
+func (dc *deferredClose) noteEnd() {
+	if dc.syncedAt != 0 {
+		dc.fs.convoys.Note(dc.syncedAt == dc.size.Edits())
+		dc.syncedAt = 0
+	}
+}
+
+// beforeReport writes the files whose names are withheld from the next report.
+func (fs *FS) beforeReport() {
+	fs.convoys.Hurry()
+	fs.packs.TryWrite()
+}
