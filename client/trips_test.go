@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/internal/simnet"
+	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metatest"
 	"rfs/transport"
@@ -245,4 +247,51 @@ func TestRanksSharePacksForSyncedFiles(t *testing.T) {
 				len(trips), prepares.Load(), syncs.Load(), median, command)
 		}
 	})
+}
+
+// A program changes one block in each of many stripes. Their PREPAREs share messages, also while a target fails.
+func TestScatteredWritesShareMessages(t *testing.T) {
+	const trip, stripes = 5 * time.Millisecond, 1000
+	for _, fault := range []string{"none", "a target stops", "a target hangs, and stops"} {
+		synctest.Test(t, func(t *testing.T) {
+			d, slow := newCluster(t), lagging(trip)
+			var messages, shared atomic.Int32
+			m, victim := metatest.Must[*placement.Map](t)(d.Admin().Meta.RefreshMap(t.Context())), d.Target(0).Node().ID
+			var stopping sync.WaitGroup
+			defer stopping.Wait()
+			fs := newClientWith(t, d, client.Config{Transport: &tap{
+				call: func(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf, send metatest.Call) (transport.Reply, error) {
+					if op != wire.OpPrepare && op != wire.OpPrepares {
+						return send(ctx, op, hdr, src, dst)
+					}
+					c, _ := wire.DecodeCommon(hdr)
+					if messages.Add(1); op == wire.OpPrepares && shared.Add(1) == 10 && fault != "none" {
+						stopping.Go(func() { metatest.OK(t, d.StopTarget(0)) })
+					}
+					if fault == "a target hangs, and stops" && shared.Load() >= 10 && m.NodeOf(c.Target).ID == victim {
+						<-ctx.Done()
+						return transport.Reply{}, ctx.Err()
+					}
+					return slow.call(ctx, op, hdr, src, dst, send)
+				},
+			}})
+			f, block, got := createFile(t, fs, "/f"), pattern(1, 4096), make([]byte, 4096)
+			offset := func(i int) int64 { return int64(i)*4*unit + int64(i%16)*4096 }
+			for i := range stripes {
+				block[0] = byte(i)
+				writeAt(t, f, block, offset(i))
+			}
+			trips := tripsOf(trip, 1, func(int) { mustSync(t, f) })
+			if fault == "none" && (trips > 10 || messages.Load() > stripes) || shared.Load() < 10 {
+				t.Errorf("%s: %d round trips, and %d messages of which %d are shared", fault, trips, messages.Load(), shared.Load())
+			}
+			other := openFile(t, newClient(t, d), f.Inode())
+			for i := range stripes {
+				block[0] = byte(i)
+				if _, err := other.ReadAt(t.Context(), got, offset(i)); !bytes.Equal(got, block) {
+					t.Fatalf("%s: stripe %d has wrong bytes: %v", fault, i, err)
+				}
+			}
+		})
+	}
 }

@@ -67,6 +67,7 @@ func (wb *writeBack) plan(b *cache.Buffer) plan {
 	p.changes = wb.size.Reported() > 0 && !wb.stripes().Owed.Load()
 	p.gaps = wb.syncs.HasGaps() && !wb.filled.Known().Gaps && !wb.stripes().Owed.Load()
 	p.shared, p.Source, p.Flush = wb.redirector.redirectionOf(b), b, b.Flushes && wb.grants.Alone()
+	p.Behind = !b.Awaited()
 	wb.blank.Send(start + b.End())
 	return p
 }

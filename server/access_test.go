@@ -61,6 +61,25 @@ func testWhatATargetTakesFromAClient(t *testing.T) {
 	damage(t, d.dir, w.shards[0][12288:12300])
 	prepare("a repair of corrupt bytes", wire.StatusOK, c.session, repair, w, w.shards[0])
 	intact()
+	for what, x := range map[string]struct {
+		change       func(p *wire.Prepare)
+		outer, inner wire.Status
+	}{
+		"a repair":          {func(p *wire.Prepare) { p.Flags = repair }, wire.StatusOK, wire.StatusPermission},
+		"another session":   {func(p *wire.Prepare) { p.Session = 0 }, wire.StatusBadRequest, 0},
+		"another target":    {func(p *wire.Prepare) { p.Target = c.member(1).id }, wire.StatusBadRequest, 0},
+		"more than is lent": {func(p *wire.Prepare) { p.Length = 1 }, wire.StatusBadRequest, 0},
+	} {
+		p := wire.Prepare{Common: head, Tag: other.tag, W: other.w}
+		x.change(&p)
+		inner := wire.AppendPrepare(nil, &p, nil, make([]uint32, p.Length))
+		r := &clientRequest{localRequest{op: wire.OpPrepares, hdr: wire.AppendInnerPrepare(wire.AppendCommon(nil, &head), inner)}}
+		d.s.ServeRPC(t.Context(), r)
+		if a, _, _ := wire.DecodeRangeAnswer(r.rep.Header, 0); r.rep.Status != x.outer || a.Status != x.inner {
+			t.Errorf("a shared message with %s: %v, and inside %v", what, r.rep.Status, a.Status)
+		}
+	}
+	intact()
 	prepare("a write", wire.StatusOK, c.session, wire.FlagFlush, other, other.shards[0])
 }
 

@@ -319,6 +319,7 @@ func (s *Server) ServeRPC(ctx context.Context, r transport.Request) {
 // handlers maps each operation to its handler.
 var handlers = [...]func(*Server, context.Context, *request){
 	wire.OpPrepare:    (*Server).prepare,
+	wire.OpPrepares:   (*Server).prepares,
 	wire.OpCommit:     (*Server).commit,
 	wire.OpRetag:      (*Server).retag,
 	wire.OpAbort:      (*Server).abort,

@@ -219,5 +219,5 @@ func (n *Network) reason(c any, carrier string) string {
 // PREPARE requests and READ replies have a checksum per block, which the target and the client verify. PROBE and
 // OpTest are included because rfs-bench uses them, and its payload must cost as much as that of PREPARE and READ.
 func ownCRC(op wire.Op) bool {
-	return op == wire.OpPrepare || op == wire.OpRead || op == wire.OpProbe || op == wire.OpTest
+	return op == wire.OpPrepare || op == wire.OpPrepares || op == wire.OpRead || op == wire.OpProbe || op == wire.OpTest
 }

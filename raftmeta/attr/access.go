@@ -28,7 +28,7 @@ const (
 var rights = map[string]right{
 	// Targets. clientFlags restricts some of these further, and a target checks that the session is the client's own.
 	"prepare": sessions, "commit": sessions, "retag": sessions, "abort": sessions, "gather": sessions, "order": sessions, "trim": sessions,
-	"read": sessions, "resolve": sessions, "list": sessions, "sync": sessions, "dropped": sessions, "await": sessions,
+	"read": sessions, "resolve": sessions, "list": sessions, "sync": sessions, "dropped": sessions, "await": sessions, "prepares": sessions,
 	"target-stat": clients, "scrub": clients, "probe": clients,
 	"query": members, "delete": members, "purge": members, "relay": members, "extent": members, "extents": members, "repack": members, "free": members,
 	"changes": members, "quarantine": members,

@@ -34,6 +34,7 @@ import (
 //
 //	PREPARE   80 tag 16 | W 32 | length 4 | nseg 2 | ncrc 2 | 136 segment 12 x nseg | CRC 4 x ncrc | session 4 x others
 //	          flag 64 without flag 2, since version 9: answer when it is durable
+//	PREPARES  80 (length 2 | PREPARE) x 1 to 32, since version 9; the payload has theirs, in order
 //	COMMIT    80 n 2 | reserved 6 | 88 entry 32 x n             (ABORT: the same; a server sets the slot's epoch)
 //	RETAG     80 old tag 16 | new tag 16 | 112
 //	READ      80 tag 16 | off 4 | n 4 | want 1 | ranges 1 | reserved 6 | 112 range 32 x ranges
@@ -104,6 +105,7 @@ import (
 //	PROBE       bytes 8 | ns to write and flush them 8 | ns to read them 8 | 24      of the disk; else nothing
 //	PREPARE     page number 8, or nothing: the newest page, of another client's kernel, that it made stale
 //	            (RETAG: the same); if it is durable: page number 8 | 8 as TARGET-STAT
+//	PREPARES    (status 2 | length 2 | reserved 4 | the reply of a PREPARE) for each
 //	GATHER      tag 16 | flags 1 (1: it made pages stale) | reserved 7 | 24
 //	            the last one of a part; the others: nothing
 //	TRIM        as PREPARE, or page number 8 | count 4 | reserved 4 | 16 stripe 4 x count

@@ -65,6 +65,7 @@ func samples() map[string][]byte {
 		"listed":        AppendListed(nil, c.Key, 2),
 		"extent":        AppendExtent(nil, &Extent{Common: c, K: 4, M: 2, Unit: 1 << 20, Cell: 128 << 10}),
 		"extent reply":  AppendExtentReply(nil, 1<<33),
+		"prepares":      AppendInnerPrepare(AppendCommon(nil, &c), AppendPrepare(nil, &Prepare{Common: c, Tag: tag(1), W: set(0, 4, 5), Length: 9}, nil, []uint32{0xdead})),
 		"flushed reply": AppendFlushed(nil, 7, &TargetStat{Capacity: 1 << 40, Used: 1 << 30, State: 1, MapEpoch: 9}),
 		"target stat":   AppendTargetStat(nil, &TargetStat{Capacity: 1 << 40, Used: 1 << 30, Shards: 77, State: 1, MapEpoch: 9}),
 		"stale epoch":   AppendStaleEpoch(nil, 4, 5),
@@ -180,6 +181,14 @@ func redo(name string, b []byte) ([]byte, error) {
 	case "extent reply":
 		n, err := DecodeExtentReply(b)
 		return AppendExtentReply(nil, n), err
+	case "prepares prepares":
+		all, _, err := DecodePrepares(b, nil)
+		c, _ := DecodeCommon(b)
+		out := AppendCommon(nil, &c)
+		for _, p := range all {
+			out = AppendInnerPrepare(out, p.Header)
+		}
+		return out, err
 	case "flushed reply":
 		s, flushed := DecodeFlushed(b)
 		if !flushed {

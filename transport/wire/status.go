@@ -138,6 +138,7 @@ const (
 	OpFree                     // free stripes of a sealed object that nothing refers to
 	OpChanges                  // list or clear the stripes of a slot that have changed since its members agreed
 	OpQuarantine               // list or restore the versions that targets have given up
+	OpPrepares                 // several short PREPAREs to one target
 )
 
 // Metadata operations carry protobuf messages (raftmeta/metapb).
@@ -164,7 +165,7 @@ var opNames = map[Op]string{
 	OpDelete: "delete", OpList: "list", OpExtent: "extent", OpTargetStat: "target-stat",
 	OpDropped: "dropped", OpAwait: "await", OpScrub: "scrub",
 	OpPurge: "purge", OpExtents: "extents", OpRelay: "relay", OpRepack: "repack", OpGather: "gather", OpProbe: "probe",
-	OpFree: "free", OpChanges: "changes", OpQuarantine: "quarantine",
+	OpFree: "free", OpChanges: "changes", OpQuarantine: "quarantine", OpPrepares: "prepares",
 	OpMeta: "meta", OpEvents: "events", OpRaft: "raft", OpSnapshot: "snapshot", OpAdmin: "admin", OpTrace: "trace",
 	OpKeptMap: "kept-map", OpSwarm: "swarm",
 }

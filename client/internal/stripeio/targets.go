@@ -181,6 +181,9 @@ func (ts *Targets) call(ctx context.Context, id rfs.TargetID, op wire.Op, hdr []
 
 // timedAs returns the operation among whose latencies that of a request counts.
 func timedAs(op wire.Op, hdr []byte) wire.Op {
+	if op == wire.OpPrepares {
+		return wire.OpPrepare
+	}
 	if op == wire.OpPrepare {
 		if c, err := wire.DecodeCommon(hdr); err == nil && wire.AsksFlush(c.Flags) {
 			return wire.OpSync
@@ -219,7 +222,7 @@ func (ts *Targets) callOver(ctx context.Context, conn transport.Conn, seen *targ
 	now := time.Now()
 	seen.answered.Store(now.UnixNano())
 	seen.observe(timedAs(op, hdr), now.Sub(begin))
-	if op == wire.OpPrepare && rep.Status == wire.StatusNotFound {
+	if (op == wire.OpPrepare || op == wire.OpPrepares) && rep.Status == wire.StatusNotFound {
 		ts.report(id, errElsewhere)
 	}
 	return rep, nil
@@ -282,6 +285,7 @@ type target struct {
 	answered            atomic.Int64 // when the last answer came, in ns since 1970
 	paces               [allPaces]pace
 	flushes             trace.Task // sends the SYNCs
+	outbox              outbox
 
 	mu       sync.Mutex // guards all below
 	reported time.Time

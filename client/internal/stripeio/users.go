@@ -55,9 +55,9 @@ func (s *window) isQuiet(user uint32) bool {
 	return s.byUser[user] < quietStripes && 2*s.byUser[user] < s.stripes
 }
 
-// arrive counts a stripe that is about to be sent, and reports whether it bypasses the window. The caller must call
-// depart when the stripe is done.
-func (s *window) arrive(user uint32, short bool) (passes bool) {
+// arrive counts a stripe that is about to be sent, and reports whether it bypasses the window, and how many stripes
+// there are. The caller must call depart when the stripe is done.
+func (s *window) arrive(user uint32, short bool) (passes bool, stripes int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if passes = short && s.passing < maxPassing && s.isQuiet(user); passes {
@@ -65,7 +65,7 @@ func (s *window) arrive(user uint32, short bool) (passes bool) {
 	}
 	s.stripes++
 	s.byUser[user]++
-	return passes
+	return passes, s.stripes
 }
 
 func (s *window) depart(user uint32, passed bool) {

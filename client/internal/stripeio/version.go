@@ -28,6 +28,7 @@ type version struct {
 
 	pending []rfs.TargetID // the targets that have not accepted the version yet (window.go)
 	cost    int64          // bytes charged to the send window
+	shares  bool           // its PREPAREs may share messages (outbox.go)
 	passes  bool           // the version bypasses the send window (users.go)
 
 	bufs []transport.Buf // parity, or the copied segments; ours to release
@@ -111,7 +112,8 @@ func (w *version) reset() {
 
 func (w *version) free() {
 	w.reset()
-	w.obj, w.slot, w.above, w.source, w.flushes, w.core = nil, nil, nil, nil, false, writeCore{}
+	w.obj, w.slot, w.above, w.source, w.core = nil, nil, nil, nil, writeCore{}
+	w.flushes, w.shares = false, false
 	w.ts.versions.Put(w)
 }
 
@@ -302,7 +304,13 @@ func (w *version) call(ctx context.Context, i int, act legAction, l leg, flush b
 		hdr = wire.AppendPrepare(hdr, &wire.Prepare{Common: c, Tag: w.core.tag, W: w.w, Length: p.length}, p.segs, p.crcs)
 	}
 	w.hdrs[i] = hdr
-	rep, err := w.ts.call(ctx, l.target, op, hdr, src, nil)
+	var rep transport.Reply
+	var err error
+	if w.shares && op == wire.OpPrepare {
+		rep, err = w.ts.post(ctx, w.ts.target(l.target), c, hdr, src)
+	} else {
+		rep, err = w.ts.call(ctx, l.target, op, hdr, src, nil)
+	}
 	a := answer{leg: i, act: act, status: rep.Status, err: err}
 	switch {
 	case err != nil:

@@ -41,7 +41,9 @@ const (
 // wait (users.go).
 func (w *version) inTurn(ctx context.Context, set rfs.ShardSet, b *stripebuf.Buffer, send func() error) error {
 	key, short := w.ts.keyOf(ctx), b.Memory() <= shortWrite
-	w.cost, w.passes = w.costOf(b), w.ts.window.arrive(key.User, short)
+	passes, stripes := w.ts.window.arrive(key.User, short)
+	w.passes, w.shares = passes, w.shares && !passes && stripes > sharingFrom
+	w.cost = w.costOf(b)
 	defer func() {
 		w.ts.window.depart(key.User, w.passes)
 		w.passes = false
@@ -72,6 +74,8 @@ func (w *version) costOf(b *stripebuf.Buffer) int64 {
 	least := int64(leastCost)
 	if w.ts.window.widest < 4*partialMax { // with so little memory, more stripes at a slow target make shares uneven
 		least = partialMax
+	} else if w.shares {
+		least = maxSharing
 	}
 	return max(int64(max(b.Layout.M, 1))*stripebuf.ClassSize(each), least)
 }

@@ -5,6 +5,7 @@ import (
 
 	"rfs"
 	"rfs/client/internal/stripebuf"
+	"rfs/placement"
 	"rfs/transport/wire"
 )
 
@@ -26,6 +27,8 @@ type Plan struct {
 	Synced bool
 	// Flush asks the targets to make the version durable before they answer. If all do, no SYNC has to follow.
 	Flush bool
+	// Behind says that no write waits for the bytes, so that their PREPAREs may wait to share messages (outbox.go).
+	Behind bool
 	// Source, if not nil, is asked before the write takes a tag, which puts it above the writes of other clients.
 	Source Source
 }
@@ -38,6 +41,7 @@ func (o *Object) Write(ctx context.Context, b *stripebuf.Buffer, p Plan) error {
 	w := o.newVersion(b.Stripe, p.Kind)
 	defer w.free()
 	w.source, w.flushes = p.Source, p.Flush
+	w.shares = p.Behind && !p.Flush && b.Memory() <= maxSharing && o.ts.Map().Has(placement.Version9)
 	if p.Together && w.checkWanted() == nil && w.writeTogether(ctx, b) == nil {
 		return nil
 	}

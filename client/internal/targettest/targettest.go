@@ -216,7 +216,7 @@ func (m *conn) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transp
 			return transport.Reply{Status: st, Header: rep}, nil
 		}
 	}
-	if st, rep := m.fence(t, op, c); st != wire.StatusOK {
+	if st, rep := m.c.fence(t, op, c); st != wire.StatusOK {
 		return transport.Reply{Status: st, Header: rep}, nil
 	}
 	var payload, into []byte
@@ -253,17 +253,17 @@ func (t *Target) spend(ctx context.Context, op wire.Op) error {
 }
 
 // fence refuses ended sessions and old epochs of a slot.
-func (m *conn) fence(t *Target, op wire.Op, c wire.Common) (wire.Status, []byte) {
+func (c *Cluster) fence(t *Target, op wire.Op, h wire.Common) (wire.Status, []byte) {
 	if !slices.Contains([]wire.Op{wire.OpPrepare, wire.OpRetag, wire.OpRead, wire.OpResolve, wire.OpOrder}, op) {
 		return wire.StatusOK, nil
 	}
-	if t.ended[c.Session] {
+	if t.ended[h.Session] {
 		return wire.StatusSessionLost, nil
 	}
-	m.c.Mu.Lock()
-	defer m.c.Mu.Unlock()
-	if now := m.c.Map.Pools[0].Slots[c.Slot].Epoch; now != c.Epoch {
-		return wire.StatusStaleEpoch, wire.AppendStaleEpoch(nil, now, m.c.Map.Epoch)
+	c.Mu.Lock()
+	defer c.Mu.Unlock()
+	if now := c.Map.Pools[0].Slots[h.Slot].Epoch; now != h.Epoch {
+		return wire.StatusStaleEpoch, wire.AppendStaleEpoch(nil, now, c.Map.Epoch)
 	}
 	return wire.StatusOK, nil
 }
@@ -273,6 +273,21 @@ func (t *Target) serve(c *Cluster, op wire.Op, h wire.Common, hdr, src, dst []by
 	case wire.OpPrepare:
 		st, rep := t.prepare(h, hdr, src)
 		return st, rep, 0
+	case wire.OpPrepares:
+		all, _, err := wire.DecodePrepares(hdr, nil)
+		if err != nil {
+			return wire.StatusBadRequest, nil, 0
+		}
+		var answers []byte
+		for _, p := range all {
+			h, _ := wire.DecodeCommon(p.Header)
+			st, rep := c.fence(t, wire.OpPrepare, h)
+			if st == wire.StatusOK {
+				st, rep = t.prepare(h, p.Header, src[:p.Length])
+			}
+			answers, src = wire.AppendRangeAnswer(answers, wire.RangeAnswer{Status: st, Header: rep}), src[p.Length:]
+		}
+		return wire.StatusOK, answers, 0
 	case wire.OpRetag:
 		r, _ := wire.DecodeRetag(hdr)
 		v := t.find(h.Key, r.Old, r.Kind())

@@ -38,6 +38,12 @@ func (t remainsTap) ServeRPC(ctx context.Context, r transport.Request) {
 	switch c, _ := wire.DecodeCommon(r.Header()); {
 	case r.Op() == wire.OpPrepare && c.Flags&wire.FlagRepair == 0:
 		t.all.wrote(remain{object: c.Key.Inode, target: c.Target, stripe: c.Key.Stripe})
+	case r.Op() == wire.OpPrepares:
+		all, _, _ := wire.DecodePrepares(r.Header(), nil)
+		for _, p := range all {
+			c, _ := wire.DecodeCommon(p.Header)
+			t.all.wrote(remain{object: c.Key.Inode, target: c.Target, stripe: c.Key.Stripe})
+		}
 	case r.Op() == wire.OpExtents && c.Flags&wire.FlagSettle != 0:
 		q, _ := wire.DecodeInodeRequest(r.Header())
 		for span := range q.Inodes.From(0) {

@@ -27,7 +27,7 @@ const (
 
 // costOf returns the byte credits that a call with so much payload takes.
 func costOf(op wire.Op, payload int) int {
-	if payload > 0 && (op == wire.OpRead || op == wire.OpPrepare) {
+	if payload > 0 && (op == wire.OpRead || op == wire.OpPrepare || op == wire.OpPrepares) {
 		return max(payload, leastCost)
 	}
 	return payload
