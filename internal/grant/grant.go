@@ -20,6 +20,8 @@ type Grant struct {
 type Scope struct {
 	Kind Kind
 	Span // used only if Kind is Range or Pages
+	// AllNames says that a recall of Names is for a request that needs more than one claimed name, as a listing does.
+	AllNames bool
 }
 
 // A Span is the bytes of a file from one offset up to, but not including, another.
@@ -90,8 +92,7 @@ func (k Kind) Replicated() bool { return kinds[k].replicated }
 type Recall struct {
 	Holder rfs.SessionID
 	Object rfs.InodeID
-	Kind   Kind
-	Span   Span   // the bytes of Pages; for Names, Whole if the request needs more than one claimed name
+	Scope
 	Keep   Mode   // the mode that the holder may keep
 	At     uint64 // for a replicated kind, the Raft index of the conflict; later grants are not recalled
 	Number uint64 // from the leader's counter, which rises across leaders

@@ -96,7 +96,7 @@ func (l *Leader) Ended(id rfs.SessionID) {
 // index, if the kind is replicated. If the answer to an earlier recall will do, Recall returns that one, so a waiting
 // request may call it again and again.
 func (l *Leader) Recall(g Grant, keep Mode, at uint64) Recall {
-	r := Recall{Holder: g.Holder, Object: g.Object, Kind: g.Kind, Span: g.Span, Keep: keep, At: at, Number: l.number}
+	r := Recall{Holder: g.Holder, Object: g.Object, Scope: g.Scope, Keep: keep, At: at, Number: l.number}
 	s := l.sessions[g.Holder]
 	if s == nil {
 		return r

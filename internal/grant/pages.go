@@ -100,7 +100,7 @@ func (l *Leader) recallPages(f *file, id rfs.SessionID, ino rfs.InodeID, changed
 	p := l.pagesOf(f)
 	for _, holder := range slices.Sorted(maps.Keys(p.held)) {
 		if holder != id && p.held[holder].Meets(changed) {
-			g := Grant{Holder: holder, Object: ino, Scope: Scope{Pages, p.cut(holder, changed)}, Number: l.number}
+			g := Grant{Holder: holder, Object: ino, Scope: Scope{Kind: Pages, Span: p.cut(holder, changed)}, Number: l.number}
 			p.recalled = append(p.recalled, l.Recall(g, None, 0))
 		}
 	}

@@ -8,7 +8,7 @@ import (
 
 // A session that writes one record after the other gets ranges ahead, but not those for which another one waits.
 func TestRangesAheadEndWhereOthersWait(t *testing.T) {
-	f := &file{waiting: []*Use{{Grant: Grant{Holder: 2, Scope: Scope{Range, Span{50, 60}}}}}}
+	f := &file{waiting: []*Use{{Grant: Grant{Holder: 2, Scope: Scope{Kind: Range, Span: Span{50, 60}}}}}}
 	for _, c := range []struct {
 		session rfs.SessionID
 		ahead   bool

@@ -191,7 +191,7 @@ func (w *world) poll(a args) {
 func (w *world) begin(a args, ino rfs.InodeID) {
 	spans := a.spans()
 	u := &Use{More: spans[1:], Through: a.has("through"), Pages: a.has("pages"), Keep: a.has("keep"), Append: a.has("append"), Change: a.number("change", 0)}
-	u.Grant = Grant{a.session(), ino, Scope{Range, spans[0]}, Mode(a.index(1, modeNames)), a.number("returned", 0)}
+	u.Grant = Grant{a.session(), ino, Scope{Kind: Range, Span: spans[0]}, Mode(a.index(1, modeNames)), a.number("returned", 0)}
 	w.uses[u.Holder] = u
 	if w.leader.Begin(u); u.Keep {
 		w.say("may keep the pages")

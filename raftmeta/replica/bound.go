@@ -76,6 +76,6 @@ func (l *lead) limitDelegations(id rfs.SessionID, asks ...*metapb.Command) {
 	}
 	old, at := l.r.st.OldDelegations(id, 2*wanted)
 	for dir, held := range old {
-		l.grants.recall(grant.Names, dir, []state.Grant{held}, at)
+		l.grants.recall(grant.Scope{Kind: grant.Names}, dir, []state.Grant{held}, at)
 	}
 }

@@ -107,11 +107,7 @@ func (g *grants) applied(id rfs.SessionID, done *metapb.RecallDone) {
 }
 
 // recall recalls the grants in held, which were read from the state at Raft index at.
-func (g *grants) recall(kind grant.Kind, ino rfs.InodeID, held []state.Grant, at uint64) {
-	g.recallScope(grant.Scope{Kind: kind}, ino, held, at)
-}
-
-func (g *grants) recallScope(scope grant.Scope, ino rfs.InodeID, held []state.Grant, at uint64) {
+func (g *grants) recall(scope grant.Scope, ino rfs.InodeID, held []state.Grant, at uint64) {
 	for _, h := range held {
 		x := grant.Grant{Holder: h.Session, Object: ino, Scope: scope, Number: h.Index}
 		if h.Locks {
@@ -131,7 +127,7 @@ func eventOf(r grant.Recall) *metapb.Event {
 		return &metapb.Event{Number: r.Number, Kind: &metapb.Event_SizeWanted{SizeWanted: wanted}}
 	}
 	e := &metapb.Recall{Inode: uint64(r.Object), Mode: uint32(r.Keep), At: r.At, Names: r.Kind == grant.Names, Locks: r.Kind == grant.Locks, Yield: r.Kind == grant.Writes}
-	if e.Whole = e.Names && r.Span == grant.Whole; e.Locks {
+	if e.Whole = e.Names && r.AllNames; e.Locks {
 		e.Mode = uint32(attr.CacheNames) // the highest mode: the session keeps its cache of the file
 	}
 	return &metapb.Event{Number: r.Number, Kind: &metapb.Event_Recall{Recall: e}}
@@ -229,16 +225,12 @@ func (l *lead) recallNames(ctx context.Context, id rfs.SessionID, ino rfs.InodeI
 
 // recallUntil is recallNames, but ends when the remaining holders are negligible.
 func (l *lead) recallUntil(ctx context.Context, id rfs.SessionID, ino rfs.InodeID, only rfs.SessionID, negligible func([]state.Grant) bool) bool {
-	scope := grant.Scope{Kind: grant.Names}
-	if only == 0 {
-		scope.Span = grant.Whole
-	}
 	return l.await(ctx, func() (<-chan struct{}, bool) {
 		change := l.opens.on(ino)
 		held, at := l.r.st.Delegations(id, ino)
 		held = slices.DeleteFunc(held, func(g state.Grant) bool { return only != 0 && g.Session != only })
 		l.blame(ctx, held)
-		l.grants.recallScope(scope, ino, held, at)
+		l.grants.recall(grant.Scope{Kind: grant.Names, AllNames: only == 0}, ino, held, at)
 		letAnswer(ctx, held)
 		return change, negligible(held)
 	})
@@ -252,7 +244,7 @@ func (l *lead) recallCaches(ctx context.Context, ino rfs.InodeID) bool {
 		held, at, recovering := l.r.st.PendingRecalls(ino)
 		over := len(held) == 0 && !(recovering && l.keeper.Sizes.Await(ino))
 		l.blame(ctx, held)
-		l.grants.recall(grant.File, ino, held, at)
+		l.grants.recall(grant.Scope{Kind: grant.File}, ino, held, at)
 		letAnswer(ctx, held)
 		return change, over
 	})

@@ -18,11 +18,11 @@ func TestHoldUps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &lead{grants: grants{core: grant.NewLeader(nil, 1, slices.Values([]rfs.SessionID{7, 8}))}}
 		names := map[rfs.SessionID]string{7: "node1:4711", 8: "node2:4712"}
-		l.grants.recall(grant.File, 100, []state.Grant{{Session: 7, Index: 1}}, 5)
+		l.grants.recall(grant.Scope{Kind: grant.File}, 100, []state.Grant{{Session: 7, Index: 1}}, 5)
 		time.Sleep(3 * time.Second)
 		// For another client, after a new grant.
-		l.grants.recall(grant.File, 100, []state.Grant{{Session: 7, Index: 6}}, 9)
-		l.grants.recall(grant.Names, 200, []state.Grant{{Session: 7, Index: 1}}, 9)
+		l.grants.recall(grant.Scope{Kind: grant.File}, 100, []state.Grant{{Session: 7, Index: 6}}, 9)
+		l.grants.recall(grant.Scope{Kind: grant.Names}, 200, []state.Grant{{Session: 7, Index: 1}}, 9)
 		if h := l.holdUps(names); len(h) != 0 {
 			t.Errorf("after 3 s: %v", h)
 		}

@@ -73,7 +73,7 @@ func (l *lead) recallPassed() {
 	view := groupstate.Of(l.r.st)
 	if dir, change := view.JobsDir(); dir != 0 && view.IsOnlyRead(dir) {
 		held, at := l.r.st.Delegations(0, dir)
-		l.grants.recall(grant.Names, dir, slices.DeleteFunc(held, func(g state.Grant) bool { return g.Index > change }), at)
+		l.grants.recall(grant.Scope{Kind: grant.Names}, dir, slices.DeleteFunc(held, func(g state.Grant) bool { return g.Index > change }), at)
 	}
 }
 

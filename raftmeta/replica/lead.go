@@ -113,7 +113,7 @@ func (l *lead) RecallAndExecute(ctx context.Context, cmd *metapb.Command) *metap
 
 // Recall implements keeper.Leader.
 func (l *lead) Recall(kind grant.Kind, ino rfs.InodeID, held []state.Grant, at uint64) {
-	l.grants.recall(kind, ino, held, at)
+	l.grants.recall(grant.Scope{Kind: kind}, ino, held, at)
 }
 
 // end ends the leadership, and wakes all requests that wait for it.

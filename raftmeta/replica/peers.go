@@ -110,7 +110,7 @@ func (l *lead) RecallRoom(ctx context.Context, account rfs.InodeID) {
 	recall := func(object rfs.InodeID) (<-chan struct{}, bool) {
 		change := l.opens.on(object)
 		held, at := l.r.st.Reservations(object)
-		l.grants.recall(grant.Names, object, held, at)
+		l.grants.recall(grant.Scope{Kind: grant.Names}, object, held, at)
 		letAnswer(ctx, held)
 		return change, len(held) == 0
 	}

@@ -315,7 +315,7 @@ func (h *homeLocks) sendSomeBack(but *lockedFile) {
 
 // sendBack gives the locks of a file back to the service, in the background. mu is held.
 func (h *homeLocks) sendBack(ino rfs.InodeID, f *lockedFile) {
-	done := answerTo(grant.Recall{Object: ino, Kind: grant.Locks})
+	done := answerTo(grant.Recall{Object: ino, Scope: grant.Scope{Kind: grant.Locks}})
 	h.backlog.Send(&metapb.Command{Op: &metapb.Command_RecallDone{RecallDone: done}}, ino, h.leave(f, done))
 }
 

@@ -24,9 +24,7 @@ func recallOf(id rfs.SessionID, e *metapb.Event) (grant.Recall, bool) {
 	r.Object, r.At = rfs.InodeID(p.GetInode()), p.GetAt()
 	switch {
 	case p.GetNames():
-		if r.Kind = grant.Names; p.GetWhole() {
-			r.Span = grant.Whole
-		}
+		r.Kind, r.AllNames = grant.Names, p.GetWhole()
 	case p.GetYield():
 		r.Kind = grant.Writes
 	case p.GetLocks():
@@ -72,7 +70,7 @@ func (c *Client) answerRecall(ctx context.Context, ev *attr.Events, r grant.Reca
 	done := answerTo(r)
 	switch r.Kind {
 	case grant.Names:
-		if c.names.Recalled(ctx, done, r.Span == grant.Whole) {
+		if c.names.Recalled(ctx, done, r.AllNames) {
 			return nil
 		}
 	case grant.File, grant.Writes:
