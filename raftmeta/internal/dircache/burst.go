@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/base/pause"
 )
 
 // A listing recalls a joint delegation from all holders. A program that polls the directory would therefore take it
@@ -40,16 +39,11 @@ func (b *burst) end(done int) time.Time {
 // awaitBurst waits for the end of the burst in a recalled directory, and reports whether there was one. mu is held,
 // and is released during the wait.
 func (rl *releaser) awaitBurst(ctx context.Context, dir rfs.InodeID) (busy bool) {
-	d, term := rl.table.dir(dir), time.Now().Add(burstTerm)
-	for d != nil && d.joint != nil && rl.table.dir(dir) == d && ctx.Err() == nil {
-		wait := min(time.Until(d.joint.burst.end(d.done)), time.Until(term))
-		if wait <= 0 {
-			break
+	recalled, term := rl.table.dir(dir), time.Now().Add(burstTerm)
+	return rl.table.pauseFor(ctx, rl.mu, dir, func(d *localDir) time.Duration {
+		if d != recalled || d.joint == nil {
+			return 0
 		}
-		busy = true
-		rl.mu.Unlock()
-		pause.For(ctx, wait)
-		rl.mu.Lock()
-	}
-	return busy
+		return min(time.Until(d.joint.burst.end(d.done)), time.Until(term))
+	})
 }

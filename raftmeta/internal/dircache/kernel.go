@@ -253,14 +253,31 @@ func (kc *Kernel) KeepNew(a *attr.Attr) (closed func()) {
 // awaitExpiry waits until the kernel's entries of a directory have expired, or ctx ends. mu is held, and is released
 // during the wait.
 func (kc *Kernel) awaitExpiry(ctx context.Context, dir rfs.InodeID) {
-	for d := kc.table.dir(dir); d != nil && d.kept.left() > 0 && ctx.Err() == nil; d = kc.table.dir(dir) {
+	kc.table.pauseFor(ctx, kc.mu, dir, func(d *localDir) time.Duration {
+		if d.kept.left() <= 0 {
+			return 0
+		}
 		d.kept.leaving = true
 		wait := time.Until(d.kept.until)
 		if wait > attr.KernelTime+kernelLag || wait > 0 && !d.shared {
 			kc.waited = d.kept.until
 		}
-		kc.mu.Unlock()
-		pause.For(ctx, max(wait, time.Millisecond)) // a new file may be closed at any moment
-		kc.mu.Lock()
+		return max(wait, time.Millisecond) // a new file may be closed at any moment
+	})
+}
+
+// pauseFor sleeps for as long as left says, and then asks again. It returns when no time is left, the directory is
+// gone, or ctx ends, and reports whether it has slept. mu is held, and is released during each sleep.
+func (tb *table) pauseFor(ctx context.Context, mu *sync.Mutex, dir rfs.InodeID, left func(*localDir) time.Duration) (slept bool) {
+	for d := tb.dir(dir); d != nil && ctx.Err() == nil; d = tb.dir(dir) {
+		wait := left(d)
+		if wait <= 0 {
+			break
+		}
+		mu.Unlock()
+		pause.For(ctx, wait)
+		mu.Lock()
+		slept = true
 	}
+	return slept
 }
