@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"rfs/client/internal/cache"
-	"rfs/client/internal/stripeio"
 	"rfs/internal/base/zerocopy"
 	"rfs/internal/grant"
 )
@@ -124,8 +123,7 @@ func (f *File) readLeased(ctx context.Context, p []byte, off int64, pages *Pages
 	for streams && len(p) > 0 {
 		stripe, in := ino.layout.Stripe(off)
 		n := min(int64(len(p)), ino.layout.StripeSize()-in)
-		check := func() (stripeio.Expected, bool) { return ino.mustHave(stripe), ino.fs.leaseHolds() }
-		if streams, err = a.stream.Read(ctx, stripe, in, p[:n], nil, check); err != nil {
+		if streams, err = ino.readFetched(ctx, &a.stream, stripe, in, p[:n], nil); err != nil {
 			return false, err
 		} else if streams {
 			p, off = p[n:], off+n

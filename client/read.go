@@ -248,12 +248,17 @@ func (f *File) readStripe(ctx context.Context, stripe uint32, in int64, p []byte
 func (f *File) tryStripe(ctx context.Context, stripe uint32, in int64, p []byte, to zerocopy.Dest) (done bool, err error) {
 	ino := f.ino
 	return ino.withBuffers(stripe, in, p, to.Loan, func() error {
-		hit, err := f.ahead.Read(ctx, stripe, in, p, to.Loan, func() (stripeio.Expected, bool) { return ino.mustHave(stripe), ino.fs.leaseHolds() })
+		hit, err := ino.readFetched(ctx, &f.ahead, stripe, in, p, to.Loan)
 		if err == nil && !hit {
 			err = ino.stripes().ReadZeroCopy(ctx, stripe, in, p, ino.mustHave(stripe), to)
 		}
 		return err
 	})
+}
+
+// readFetched fills p from the read-ahead of s, if the session's lease still holds. It reports whether it did.
+func (ino *inode) readFetched(ctx context.Context, s *cache.Stream, stripe uint32, in int64, p []byte, loan *zerocopy.Loan) (hit bool, err error) {
+	return s.Read(ctx, stripe, in, p, loan, func() (stripeio.Expected, bool) { return ino.mustHave(stripe), ino.fs.leaseHolds() })
 }
 
 // withBuffers calls read to fetch p, and lays the stripe's buffers over the result. It skips the fetch if a buffer has
