@@ -254,44 +254,55 @@ func (w *Watch) Release(ctx context.Context, h Handle, another func() Handle) er
 		return nil
 	}
 	err := w.rescueLoose(ctx, f, 0)
-	if w.passOn(f, h, another, nil) {
+	unlock := w.lockHandle(f)
+	passed := f.passOn(h, another)
+	if !passed {
+		// A block device marks a pinned page dirty again in a kernel thread, after the read has returned. The kernel
+		// cannot write that page once its last mapping is gone.
+		f.loosen()
+	}
+	if unlock(); passed {
 		return err
 	}
-	// A block device marks a pinned page dirty again in a kernel thread, after the read has returned. The kernel cannot
-	// write that page once its last mapping is gone.
-	w.mu.Lock()
-	f.loosen()
-	w.mu.Unlock()
 	err = errors.Join(err, w.rescueLoose(ctx, f, 0))
-	w.passOn(f, h, another, func() {
-		f.handle = nil
-		for _, p := range slices.Clone(f.queue) {
-			p.forget()
-		}
-		err, f.lost = errors.Join(err, f.lost), nil
-		w.tidy(f)
-	})
-	return err
+	defer w.lockHandle(f)()
+	if f.passOn(h, another) {
+		return err
+	}
+	return errors.Join(err, w.unwatch(f))
 }
 
-// passOn reports whether rescues now write through another handle than h. If there is none, it calls last, unless that
-// is nil, with f.order and mu held.
-func (w *Watch) passOn(f *file, h Handle, another func() Handle, last func()) bool {
+// lockHandle takes f.order and mu, so that no rescue uses the file's handle.
+func (w *Watch) lockHandle(f *file) (unlock func()) {
 	f.order.Lock()
-	defer f.order.Unlock()
 	w.mu.Lock()
-	defer w.mu.Unlock()
+	return func() {
+		w.mu.Unlock()
+		f.order.Unlock()
+	}
+}
+
+// passOn reports whether rescues now write through another handle than h. order and mu are held.
+func (f *file) passOn(h Handle, another func() Handle) bool {
 	if f.handle != h {
 		return true
 	}
-	if next := another(); next != nil {
+	next := another()
+	if next != nil {
 		f.handle = next
-		return true
 	}
-	if last != nil {
-		last()
+	return next != nil
+}
+
+// unwatch forgets a file's handle and pages, and returns the error of a rescue that has failed. f.order and mu are held.
+func (w *Watch) unwatch(f *file) (lost error) {
+	f.handle = nil
+	for _, p := range slices.Clone(f.queue) {
+		p.forget()
 	}
-	return false
+	lost, f.lost = f.lost, nil
+	w.tidy(f)
+	return lost
 }
 
 // Close releases all pages. No request may be under way.
