@@ -12,8 +12,9 @@ import (
 // A kernel that goes through a shared file gets a page lease that reaches beyond its reads. Within that lease a read
 // needs no request to the leader, and the client reads ahead as in a file that nobody writes.
 //
-// The lease reaches no further than the kernel has read under it, for two reasons. It keeps writers from leasing their
-// ranges. And a change cuts the leader's span in two, of which the part with the kernel's pages must be the longer.
+// The lease reaches as far as the kernel has read under it, but at least 256 KiB and at most 64 MiB. It reaches no
+// further for two reasons. It keeps writers from leasing their ranges. And a change cuts the leader's span in two, of
+// which the part with the kernel's pages should be the longer.
 //
 // The lease ends with a recall that meets it, with the last of the file's pages, and with a change or a lock of this
 // client. A store through a mapping does not wait for its recall, so the next holder of a lock must not trust the lease.
