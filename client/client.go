@@ -124,6 +124,8 @@ type FS struct {
 	earlyRecalls map[rfs.InodeID]attr.Recall // recalls that may have overtaken the answer to an open
 	unsynced     map[rfs.InodeID]unsynced    // changes of closed files that are not synced yet
 
+	leasedAhead sync.Map // InodeID to *inode, for the files with an aheadLease; changed under the inode's mu
+
 	shared     sharedFiles
 	keepAtimes atomic.Bool
 	onRecall   atomic.Pointer[func(rfs.InodeID)]

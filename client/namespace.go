@@ -256,8 +256,8 @@ func (fs *FS) Statfs(ctx context.Context) (attr.Statfs, error) {
 // because a read on any client sees every write that has returned.
 func (fs *FS) Lock(ctx context.Context, id rfs.InodeID, spec attr.LockSpec, wait bool) error {
 	err := fs.meta.Lock(ctx, id, spec, wait)
-	if ino := fs.lookupOpen(id); ino != nil && spec.Type != attr.Unlock {
-		ino.recallAhead(grant.Whole)
+	if spec.Type != attr.Unlock {
+		fs.lockTaken(id)
 	}
 	return err
 }

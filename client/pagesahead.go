@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"rfs"
 	"rfs/client/internal/cache"
 	"rfs/internal/base/zerocopy"
 	"rfs/internal/grant"
@@ -71,7 +72,15 @@ func (ino *inode) beginAhead(x grant.Span) *aheadLease {
 	a := &aheadLease{asked: x, end: x.From, since: ino.readStart(), began: time.Now()}
 	a.stream.Init(ino.buffers)
 	ino.pages.ahead = a
+	ino.fs.leasedAhead.Store(ino.id, ino)
 	return a
+}
+
+// lockTaken ends a file's lease ahead. It takes no mutex if the file has none.
+func (fs *FS) lockTaken(id rfs.InodeID) {
+	if ino, ok := fs.leasedAhead.Load(id); ok {
+		ino.(*inode).recallAhead(grant.Whole)
+	}
 }
 
 // recallAhead ends the lease ahead if it meets x.
@@ -103,6 +112,7 @@ func (ino *inode) isLeasedAhead(a *aheadLease, end int64) bool {
 func (ino *inode) endAhead() {
 	if a := ino.pages.ahead; a != nil {
 		ino.pages.ahead = nil
+		ino.fs.leasedAhead.CompareAndDelete(ino.id, ino)
 		a.stream.Drop()
 	}
 }
