@@ -177,21 +177,22 @@ func TestAChangeEndsTheReadAheadOfPages(t *testing.T) {
 		const next, at = 8, 8 * pageSize
 		a, b, x, old := s.actor("a"), s.actor("b"), []byte("!"), letters(40*pageSize)
 		write := func(f *client.File) error { _, err := f.WriteAt(ctx, x, at); return err }
-		for name, c := range map[string]struct {
+		for _, c := range []struct {
+			name   string
 			want   byte
 			change func(f *client.File) error
 		}{
-			"write":    {'!', write},
-			"own":      {'!', func(*client.File) error { return write(b.open("own", client.OpenWrite)) }},
-			"truncate": {0, func(f *client.File) error { return f.Truncate(ctx, at) }},
-			"punch":    {0, func(f *client.File) error { return f.Punch(ctx, at, 1) }},
-			"snapshot": {'!', func(f *client.File) error { s.snapshot("s"); return write(f) }},
-			"lock": {old[at], func(f *client.File) error { // it may overtake the recall of a store
+			{"write", '!', write},
+			{"own", '!', func(*client.File) error { return write(b.open("own", client.OpenWrite)) }},
+			{"truncate", 0, func(f *client.File) error { return f.Truncate(ctx, at) }},
+			{"punch", 0, func(f *client.File) error { return f.Punch(ctx, at, 1) }},
+			{"snapshot", '!', func(f *client.File) error { s.snapshot("s"); return write(f) }},
+			{"lock", old[at], func(f *client.File) error { // it may overtake the recall of a store
 				return b.Lock(ctx, f.Inode(), attr.LockSpec{Owner: 1, Flock: true, Type: attr.ReadLock}, true)
 			}},
 		} {
-			a.put(name, old)
-			w, r, hits := a.open(name, client.OpenWrite), b.open(name, client.OpenRead), b.Stats().ReadAheadHits
+			a.put(c.name, old)
+			w, r, hits := a.open(c.name, client.OpenWrite), b.open(c.name, client.OpenRead), b.Stats().ReadAheadHits
 			for i := range next {
 				s.leasePage(ctx, r, i)
 			}
@@ -199,7 +200,7 @@ func TestAChangeEndsTheReadAheadOfPages(t *testing.T) {
 			before := b.Stats().ReadAheadHits
 			got := s.leasePage(ctx, r, next).bytes[0]
 			if after := b.Stats().ReadAheadHits; got != c.want || before == hits || after != before {
-				t.Errorf("%s: got %q, want %q; %d hits before the change, and %d after it", name, got, c.want, before-hits, after-before)
+				t.Errorf("%s: got %q, want %q; %d hits before the change, and %d after it", c.name, got, c.want, before-hits, after-before)
 			}
 		}
 	})
