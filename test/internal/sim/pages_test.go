@@ -170,6 +170,26 @@ func TestAWriterAheadOfAReaderLeavesItsPages(t *testing.T) {
 	})
 }
 
+// Each read through a writable handle may be followed by a store, and so counts as a change. A lease beyond such reads
+// would keep the next rank from leasing its part of the file.
+func TestPagesForStoresAreNotLeasedAhead(t *testing.T) {
+	tellSeed(t, 1, placement.Newest, func(s *story) {
+		ctx, cancel := context.WithCancel(s.ctx)
+		defer cancel()
+		const part = 8
+		a, b := s.actor("a"), s.actor("b")
+		a.put("f", letters(40*pageSize))
+		w, mapped := a.open("f", client.OpenWrite), b.open("f", client.OpenRead|client.OpenWrite)
+		for i := range part {
+			s.leasePage(ctx, mapped, i)
+		}
+		_, err := w.WriteAt(ctx, []byte("!"), part*pageSize)
+		if s.must(err); a.Stats().RangeLeases == 0 {
+			t.Error("the writer of the next part got no range lease")
+		}
+	})
+}
+
 func TestAChangeEndsTheReadAheadOfPages(t *testing.T) {
 	tellSeed(t, 1, placement.Newest, func(s *story) {
 		ctx, cancel := context.WithCancel(s.ctx)
