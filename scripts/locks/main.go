@@ -1,9 +1,9 @@
 //go:build countlocks
 
-// Locks finds the mutexes that would limit a mount and its servers on a node with many cores. 64 ranks each use one
-// file on an embedded cluster, while every mutex records how long it is held. If each operation holds the busiest
-// mutex of a kind for t seconds, the rate cannot exceed 1/t, however many cores there are. run.sh builds the program
-// with an instrumented sync.Mutex.
+// Locks finds the mutexes that would limit a mount and its servers on a node with many cores. 64 ranks each use files
+// of their own on an embedded cluster, while every mutex records how long it is held. If each operation holds the
+// busiest mutex of a kind for t seconds, the rate cannot exceed 1/t, however many cores there are. run.sh builds the
+// program with an instrumented sync.Mutex.
 package main
 
 import (
@@ -29,7 +29,11 @@ import (
 	"rfs/node"
 )
 
-const ranks, mib, fileMiB, smallReads = 64, 1 << 20, 8, 500
+const (
+	ranks, mib, block   = 64, 1 << 20, 4096
+	fileMiB, smallReads = 8, 500 // of a rank's large file
+	smallFiles, passes  = 100, 5 // a rank's small files, and how often it looks at each
+)
 
 var rows = flag.Int("rows", 3, "the kinds of locks to print for each job")
 
@@ -69,47 +73,108 @@ func run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	return errors.Join(jobs(point), m.Unmount(ctx))
+	return errors.Join(runJobs(point), m.Unmount(ctx))
 }
 
-func jobs(dir string) error {
+// A job is what all ranks do at the same time. Each rank has a directory of its own.
+type job struct {
+	name       string
+	bytes      int // of an operation that is judged by its bandwidth, or else 0
+	operations int // of each rank
+	run        func(dir string) error
+}
+
+// jobs are in an order in which each finds the files that it needs.
+var jobs = []job{
+	{"write 1 MiB", mib, fileMiB, func(dir string) error { return stream(dir, mib, fileMiB, unix.Pwrite) }},
+	{"read 1 MiB", mib, fileMiB, func(dir string) error { return stream(dir, mib, fileMiB, unix.Pread) }},
+	{"random read 4 KiB", 0, smallReads, func(dir string) error { return stream(dir, block, smallReads, readAtRandom) }},
+	{"create, write 4 KiB, close", 0, smallFiles, func(dir string) error { return eachFile(dir, 1, create) }},
+	{"stat", 0, passes * smallFiles, func(dir string) error { return eachFile(dir, passes, stat) }},
+	{"open, cached read, close", 0, passes * smallFiles, func(dir string) error { return eachFile(dir, passes, readFile) }},
+}
+
+func runJobs(top string) error {
 	fmt.Println("| job | lock | locks of the kind | taken for an operation | ns under the busiest | ceiling |\n| --- | --- | --- | --- | --- | --- |")
-	return errors.Join(
-		job(dir, "write 1 MiB", mib, fileMiB, unix.Pwrite),
-		job(dir, "read 1 MiB", mib, fileMiB, unix.Pread),
-		job(dir, "random read 4 KiB", 4096, smallReads, func(fd int, p []byte, off int64) (int, error) {
-			// The reads are far apart, so that they trigger no read-ahead.
-			return unix.Pread(fd, p, (off/4096%2*fileMiB*3/4*mib)+rand.Int64N(mib/4096)*4096)
-		}))
+	for _, j := range jobs {
+		if err := errors.Join(j.round(filepath.Join(top, "warm")), j.round(filepath.Join(top, "measured"))); err != nil {
+			return fmt.Errorf("%s: %w", j.name, err)
+		}
+		report(j)
+	}
+	return nil
 }
 
-// job runs n operations of the given size on each rank, once to warm up and once to measure.
-func job(dir, name string, size, n int, do func(fd int, p []byte, off int64) (int, error)) error {
-	for round := range 2 {
-		for u := sync.MutexUses.Load(); u != nil; u = u.Next {
-			u.Taken.Store(0)
-			u.Held.Store(0)
-		}
-		var all errgroup.Group
-		for rank := range ranks {
-			all.Go(func() error {
-				fd, err := unix.Open(filepath.Join(dir, fmt.Sprint(round, ".", rank)), unix.O_RDWR|unix.O_CREAT|unix.O_CLOEXEC, 0o644)
-				if err != nil {
-					return err
-				}
-				p := slices.Repeat([]byte{1}, size)
-				for i := 0; i < n && err == nil; i++ {
-					_, err = do(fd, p, int64(i*size))
-				}
-				return errors.Join(err, unix.Close(fd))
-			})
-		}
-		if err := all.Wait(); err != nil {
-			return fmt.Errorf("%s: %w", name, err)
+// round resets the counts of all mutexes, and runs the job on all ranks.
+func (j job) round(top string) error {
+	dirs := make([]string, ranks)
+	for rank := range dirs {
+		dirs[rank] = filepath.Join(top, fmt.Sprint(rank))
+		if err := os.MkdirAll(dirs[rank], 0o755); err != nil {
+			return err
 		}
 	}
-	report(name, size, float64(ranks*n))
+	for u := sync.MutexUses.Load(); u != nil; u = u.Next {
+		u.Taken.Store(0)
+		u.Held.Store(0)
+	}
+	var all errgroup.Group
+	for _, dir := range dirs {
+		all.Go(func() error { return j.run(dir) })
+	}
+	return all.Wait()
+}
+
+// stream makes n calls of the given size in a rank's large file.
+func stream(dir string, size, n int, do func(fd int, p []byte, off int64) (int, error)) error {
+	return withFile(filepath.Join(dir, "large"), unix.O_RDWR|unix.O_CREAT, func(fd int) (err error) {
+		p := slices.Repeat([]byte{1}, size)
+		for i := 0; i < n && err == nil; i++ {
+			_, err = do(fd, p, int64(i*size))
+		}
+		return err
+	})
+}
+
+// readAtRandom alternates between two places that are far apart, so that it triggers no read-ahead.
+func readAtRandom(fd int, p []byte, off int64) (int, error) {
+	return unix.Pread(fd, p, (off/block%2*fileMiB*3/4*mib)+rand.Int64N(mib/block)*block)
+}
+
+// eachFile goes through a rank's small files several times.
+func eachFile(dir string, times int, do func(path string, p []byte) error) error {
+	p := slices.Repeat([]byte{1}, block)
+	for i := range times * smallFiles {
+		if err := do(filepath.Join(dir, fmt.Sprint(i%smallFiles)), p); err != nil {
+			return err
+		}
+	}
 	return nil
+}
+
+func create(path string, p []byte) error {
+	return withFile(path, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL, func(fd int) error {
+		_, err := unix.Write(fd, p)
+		return err
+	})
+}
+
+func stat(path string, _ []byte) error { return unix.Stat(path, new(unix.Stat_t)) }
+
+func readFile(path string, p []byte) error {
+	return withFile(path, unix.O_RDONLY, func(fd int) error {
+		_, err := unix.Read(fd, p)
+		return err
+	})
+}
+
+// withFile avoids package os, whose poller would make this process wait for its own mount.
+func withFile(path string, flags int, use func(fd int) error) error {
+	fd, err := unix.Open(path, flags|unix.O_CLOEXEC, 0o644)
+	if err != nil {
+		return err
+	}
+	return errors.Join(use(fd), unix.Close(fd))
 }
 
 // A kind groups the mutexes that are acquired by the methods of one type.
@@ -118,8 +183,8 @@ type kind struct {
 	locks, taken, worst int64
 }
 
-func report(job string, size int, operations float64) {
-	kinds := map[string]*kind{}
+func report(j job) {
+	kinds, operations := map[string]*kind{}, float64(ranks*j.operations)
 	for u := sync.MutexUses.Load(); u != nil; u = u.Next {
 		if name := nameOf(u.Stack[:]); float64(u.Taken.Load()) > operations/1000 {
 			k := cmp.Or(kinds[name], &kind{name: name})
@@ -129,11 +194,11 @@ func report(job string, size int, operations float64) {
 	all := slices.SortedFunc(maps.Values(kinds), func(a, b *kind) int { return cmp.Compare(b.worst, a.worst) })
 	for _, k := range all[:min(len(all), *rows)] {
 		held := float64(k.worst) / operations
-		ceiling := fmt.Sprintf("%.1f million/s", 1e3/held)
-		if size == mib {
-			ceiling = fmt.Sprintf("%.0f GB/s", mib/held)
+		ceiling := fmt.Sprintf("%.2f million/s", 1e3/held)
+		if j.bytes > 0 {
+			ceiling = fmt.Sprintf("%.0f GB/s", float64(j.bytes)/held)
 		}
-		fmt.Printf("| %s | `%s` | %d | %.2f | %.0f | %s |\n", job, k.name, k.locks, float64(k.taken)/operations, held, ceiling)
+		fmt.Printf("| %s | `%s` | %d | %.2f | %.0f | %s |\n", j.name, k.name, k.locks, float64(k.taken)/operations, held, ceiling)
 	}
 }
 
