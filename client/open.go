@@ -103,31 +103,28 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 		fs.meta.Release(res.Attr.Inode, openMode(flags)|attr.Unwritten)
 		return nil, fmt.Errorf("open %v: %w", res.Attr.Inode, err)
 	}
-	fs.mu.Lock()
-	ino := fs.inodes[res.Attr.Inode]
-	if ino == nil {
-		ino = newInode(fs, &res.Attr)
-		fs.inodes[ino.id] = ino
-	}
-	ino.mu.Lock()
+	write := openMode(flags)&attr.OpenWrite != 0
+	ino := fs.lockInode(&res.Attr)
+	earlier := fs.reopenUnsynced(ino.id, write)
+	recall, recalled := fs.earlyRecalls[ino.id]
+	fs.mu.Unlock() // a later recall finds the inode, and waits for its mu
 	// The inode is new, or its last close is under way. Other clients may have used the file meanwhile.
 	if ino.opens.Handles() == 0 {
 		ino.grants.Lapse()
 		ino.syncs.SetForeign(!res.Created)
-		ino.syncs.HearOfLoss(cmp.Or(fs.unsynced[ino.id].heard, res.Attr.Change))
+		ino.syncs.HearOfLoss(cmp.Or(earlier.heard, res.Attr.Change))
 		ino.filled.SetShort(0, 0, 0) // the writer may have sent the bytes again
 		ino.disk.drop()
 	}
-	write := openMode(flags)&attr.OpenWrite != 0
-	fs.restoreUnsynced(ino, write)
+	ino.restoreUnsynced(earlier, write)
 	if ino.opens.Open(write); write && !res.Created {
 		ino.kept.noteOpen()
 	}
 	ino.adopt(&res.Attr)
 	ino.access.Adopt(&res.Attr) // another client may have changed a file that this one still remembers
 	ino.lease.accept(&res)
-	if r, ok := fs.earlyRecalls[ino.id]; ok {
-		ino.lease.setMode(r.Mode, r.At)
+	if recalled {
+		ino.lease.setMode(recall.Mode, recall.At)
 	}
 	ino.disk.learn(&ino.fileState, &res)
 	if res.Created {
@@ -144,8 +141,23 @@ func (fs *FS) opened(ctx context.Context, res attr.OpenResult, flags OpenFlags) 
 	ino.lastOpen = lastOpen{mode: res.Attr.Mode, change: ino.size.Change(), version: version, content: content}
 	f := ino.newHandle(flags, true)
 	ino.mu.Unlock()
-	fs.mu.Unlock()
 	return f.ready(ctx, res.Created)
+}
+
+// lockInode finds or adds the inode of an opened file, and returns with FS.mu and the inode's mu held. All ranks take
+// FS.mu, so a new inode is made without it.
+func (fs *FS) lockInode(a *attr.Attr) *inode {
+	var made *inode
+	for {
+		fs.mu.Lock()
+		if ino := cmp.Or(fs.inodes[a.Inode], made); ino != nil {
+			fs.inodes[ino.id] = ino
+			ino.mu.Lock()
+			return ino
+		}
+		fs.mu.Unlock()
+		made = newInode(fs, a)
+	}
 }
 
 // newHandle returns a handle that the caller has counted in opens. unchanged says that the file's bytes have not

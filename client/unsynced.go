@@ -50,19 +50,25 @@ func (fs *FS) keepUnsynced(ino *inode) {
 	}
 }
 
-// restoreUnsynced gives them to an inode that is being opened. The mu of both is held.
-func (fs *FS) restoreUnsynced(ino *inode, forWriter bool) {
-	u, ok := fs.unsynced[ino.id]
-	if !ok {
-		return
+// reopenUnsynced returns the changes of a file that is being opened, and keeps those that are left for a writer. The
+// mu of the FS and of the inode is held, and the caller calls restoreUnsynced before it releases the latter.
+func (fs *FS) reopenUnsynced(id rfs.InodeID, forWriter bool) unsynced {
+	u, ok := fs.unsynced[id]
+	if ok && forWriter {
+		delete(fs.unsynced, id)
+	} else if ok {
+		fs.unsynced[id] = unsynced{until: u.until, unreported: u.unreported, hasLost: u.hasLost, isHidden: u.isHidden}
 	}
+	return u
+}
+
+// restoreUnsynced gives the result of reopenUnsynced to the inode. mu is held.
+func (ino *inode) restoreUnsynced(u unsynced, forWriter bool) {
 	ino.stripes().Touch(u.touched)
 	ino.buffers.Lost.Unsynced = cmp.Or(ino.buffers.Lost.Unsynced, u.lost)
 	if !forWriter {
-		fs.unsynced[ino.id] = unsynced{until: u.until, unreported: u.unreported, hasLost: u.hasLost, isHidden: u.isHidden}
 		return
 	}
-	delete(fs.unsynced, ino.id)
 	if ino.stripes().AddUnsynced(u.unreported); u.isHidden {
 		ino.syncs.CountHidden()
 	}
