@@ -262,3 +262,24 @@ func testAnEmptyNameLeavesTheDirectoryAlone(t *testing.T) {
 		t.Errorf("the directory has the attributes %+v", at)
 	}
 }
+
+// The cache's one mutex is held during a look-up, so an allocation there delays all ranks.
+func TestNothingAllocates(t *testing.T) {
+	synctest.Test(t, testNothingAllocates)
+}
+
+func testNothingAllocates(t *testing.T) {
+	c := began(t, 1, nil)
+	a, dir := c.delegated()
+	ctx := c.Ctx()
+	f := metatest.Must[attr.Attr](t)(a.Mknod(ctx, dir, "f", attr.MknodSpec{Mode: attr.TypeFile}))
+	synctest.Wait()
+	allocs := testing.AllocsPerRun(100, func() {
+		if at, err := a.names.Lookup(ctx, dir, "f"); err != nil || at.Inode != f.Inode {
+			t.Fatalf("%v, %v, want %v", at.Inode, err, f.Inode)
+		}
+	})
+	if allocs > 0 {
+		t.Errorf("a look-up makes %v allocations", allocs)
+	}
+}

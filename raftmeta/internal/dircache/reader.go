@@ -24,6 +24,11 @@ type reader struct {
 // lookupHere looks a name up. If known is true and a is nil, the name does not exist. If known is false, the caller
 // has to ask the service, and after is the inode whose changes it must flush first.
 func (rd *reader) lookupHere(dir rfs.InodeID, name string) (a *attr.Attr, known bool, after rfs.InodeID) {
+	return rd.lookupInto(new(attr.Attr), dir, name) // inlined, so that the attributes lie on the caller's stack
+}
+
+// lookupInto is lookupHere that copies the attributes to a.
+func (rd *reader) lookupInto(a *attr.Attr, dir rfs.InodeID, name string) (_ *attr.Attr, known bool, after rfs.InodeID) {
 	rd.mu.Lock()
 	defer rd.mu.Unlock()
 	d, f, known := rd.table.find(dir, name)
@@ -38,7 +43,8 @@ func (rd *reader) lookupHere(dir rfs.InodeID, name string) (a *attr.Attr, known 
 		return nil, true, 0
 	}
 	if at, _ := rd.table.attr(f.attr.Inode); at != nil {
-		return new(*at), true, 0
+		*a = *at
+		return a, true, 0
 	}
 	if f.attr.IsDir() || f.attr.IsLinked() {
 		return nil, false, f.attr.Inode
