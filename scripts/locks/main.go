@@ -21,6 +21,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
@@ -122,7 +123,24 @@ func (j job) round(top string) error {
 	for _, dir := range dirs {
 		all.Go(func() error { return j.run(dir) })
 	}
+	defer settle()
 	return all.Wait()
+}
+
+// settle waits until the mutexes are nearly idle. close(2) does not wait for the mount, so a job's work can go on for
+// seconds after its ranks have ended, and would count for the next job.
+func settle() {
+	const step, idle = 100 * time.Millisecond, 5000 // idle is how often mutexes are taken in a step at most
+	for before, deadline := int64(-idle), time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(step) {
+		var taken int64
+		for u := sync.MutexUses.Load(); u != nil; u = u.Next {
+			taken += u.Taken.Load()
+		}
+		if taken-before < idle {
+			return
+		}
+		before = taken
+	}
 }
 
 // stream makes n calls of the given size in a rank's large file.
