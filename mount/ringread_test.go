@@ -2,15 +2,18 @@ package mount_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
 	"rfs/internal/base/testseed"
 	"rfs/internal/mountapi/ring"
+	"rfs/mount/mounttest"
 )
 
 // Batches mix reads that travel together with those that cannot: of dirty bytes, of a file that another client writes,
@@ -57,4 +60,54 @@ func TestRingReadsBatchesOfSeveralFiles(t *testing.T) {
 			}
 		}
 	}
+}
+
+// Adjacent long reads become one. Each still has its own result.
+func TestAdjacentRingReads(t *testing.T) {
+	const n, size = 128 << 10, 5<<17 + 100
+	s := mounttest.Own(t)
+	dir := s.Mount(t, "a", directReads(t))
+	data := make([]byte, size)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(data)
+	fd := open(t, dir+"/f", unix.O_WRONLY|unix.O_CREAT)
+	check(t, errors.Join(write(fd, data, 0), unix.Fsync(fd)))
+	w := connect(t, dir)
+	file := w.bind(open(t, dir+"/f", unix.O_RDONLY|unix.O_DIRECT))
+	read := func(results ...int64) {
+		t.Helper()
+		clear(w.region.Bytes)
+		for i := range uint64(len(results)) {
+			w.ring.Add(ring.Request{Tag: i, Op: ring.Read, File: file, Region: w.region.ID, At: i * n, Length: n, Offset: i * n})
+		}
+		w.ring.Submit()
+		check(t, w.ring.Wait(len(results)))
+		for range results {
+			c, _ := w.ring.Next()
+			if at := c.Tag * n; c.Result != results[c.Tag] || c.Result > 0 && !bytes.Equal(w.region.Bytes[at:][:c.Result], data[at:][:c.Result]) {
+				t.Errorf("read %d has the result %d, want %d and the file's bytes", c.Tag, c.Result, results[c.Tag])
+			}
+		}
+	}
+	read(n, n, n, n, n, 100, 0)
+	for i := range 3 { // one more than parity can replace
+		rot(t, filepath.Dir(dir), data[i*n:][:32])
+	}
+	eio := -int64(unix.EIO)
+	read(eio, eio, eio, n, n, 100, 0)
+}
+
+// rot flips a bit wherever the bytes stand at the beginning of a segment below dir.
+func rot(t *testing.T, dir string, there []byte) {
+	t.Helper()
+	check(t, filepath.WalkDir(dir+"/cluster", func(path string, _ os.DirEntry, err error) error {
+		if err != nil || filepath.Base(filepath.Dir(path)) != "segments" {
+			return err
+		}
+		fd, b := open(t, path, unix.O_RDWR), make([]byte, 8<<20)
+		_, err = unix.Pread(fd, b, 0)
+		if i := bytes.Index(b, there); i >= 0 {
+			err = write(fd, []byte{b[i] ^ 1}, int64(i))
+		}
+		return err
+	}))
 }

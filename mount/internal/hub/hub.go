@@ -24,7 +24,7 @@ import (
 // Files carries out requests. Its methods are called from many goroutines, and call Done of each Op before they return.
 // The program may change the bytes of an Op at any time.
 type Files interface {
-	// Read carries out one long read, or a batch of short reads.
+	// Read carries out a batch of short reads, or long reads that follow each other in a file and in memory (Joined).
 	Read(ctx context.Context, by Program, ops []Op)
 	Write(ctx context.Context, by Program, op *Op)
 }

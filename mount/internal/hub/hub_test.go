@@ -368,3 +368,55 @@ func BenchmarkRing(b *testing.B) {
 		})
 	}
 }
+
+// joinedFiles answers each long read with the length of all those that came with it.
+type joinedFiles struct{ testFiles }
+
+func (joinedFiles) Read(_ context.Context, _ Program, ops []Op) {
+	n := len(Joined(ops))
+	for i := range ops {
+		ops[i].Done(int64(n))
+	}
+}
+
+func TestAdjacentLongReadsComeTogether(t *testing.T) {
+	const n = 2 * ring.ShortRead
+	h := start(t, plenty)
+	h.cfg.Files = joinedFiles{}
+	p := newProgram(t, h, &testFile{})
+	region, err := p.NewRegion(4 * n)
+	check(t, err)
+	defer region.Close()
+	otherRegion, err := p.NewRegion(4 * n)
+	check(t, err)
+	defer otherRegion.Close()
+	otherFile, err := h.Bind(p.Token, uint32(os.Getpid()), &testFile{})
+	check(t, err)
+	for name, c := range map[string]struct {
+		change func(first, second *ring.Request)
+		want   int64
+	}{
+		"adjacent":             {func(_, _ *ring.Request) {}, 2 * n},
+		"up to a stripe's end": {func(a, b *ring.Request) { a.Offset, b.Offset = joinWithin-2*n, joinWithin-n }, 2 * n},
+		"beyond it":            {func(a, b *ring.Request) { a.Offset, b.Offset = joinWithin-2*n+1, joinWithin-n+1 }, n},
+		"a gap in the file":    {func(_, b *ring.Request) { b.Offset++ }, n},
+		"a gap in memory":      {func(_, b *ring.Request) { b.At++ }, n},
+		"another region":       {func(_, b *ring.Request) { b.Region = otherRegion.ID }, n},
+		"another file":         {func(_, b *ring.Request) { b.File = otherFile }, n},
+		"one in a hurry":       {func(_, b *ring.Request) { b.Flags = ring.Hurry }, n},
+		"after a write":        {func(a, _ *ring.Request) { a.Op = ring.Write }, n},
+		"before a write":       {func(_, b *ring.Request) { b.Op = ring.Write }, n},
+	} {
+		t.Run(name, func(t *testing.T) {
+			first := ring.Request{Op: ring.Read, File: p.read.File, Region: region.ID, At: n, Length: n}
+			second := first
+			second.At, second.Offset = 2*n, n
+			c.change(&first, &second)
+			p.ring.Add(first)
+			p.ring.Add(second)
+			p.ring.Submit()
+			p.next(t, c.want)
+			p.next(t, c.want)
+		})
+	}
+}

@@ -26,6 +26,7 @@ type Op struct {
 
 	queue   *queue
 	tag     uint64
+	at      int      // of Bytes in Region
 	binding *binding // nil after Done
 	write   bool
 }
@@ -131,7 +132,7 @@ func (q *queue) startSubmitted(ctx context.Context) bool {
 	slices.SortStableFunc(ops, func(a, b Op) int { return a.rank() - b.rank() })
 	for len(ops) > 0 {
 		n := 1
-		for ops[0].rank() == 0 && n < len(ops) && ops[n].rank() == 0 {
+		for n < len(ops) && (ops[n].rank() == 0 || ops[n].continues(&ops[n-1])) {
 			n++
 		}
 		task := ops[:n]
@@ -151,6 +152,25 @@ func (op *Op) rank() int {
 		return 1
 	}
 	return 0
+}
+
+// joinWithin bounds long reads that become one: they lie between two multiples of it in their file. It is the usual
+// size of a stripe. A read of a stripe takes as many READs as one of a quarter, and a longer one would save none.
+const joinWithin = 4 << 20
+
+// continues reports whether op and last are long reads that can become one.
+func (op *Op) continues(last *Op) bool {
+	n := len(last.Bytes)
+	return !op.write && !last.write && last.rank() == 1 && op.binding == last.binding && op.Hurry == last.Hurry &&
+		op.Region == last.Region && op.at == last.at+n && op.Offset == last.Offset+int64(n) &&
+		last.Offset/joinWithin == (op.Offset+int64(len(op.Bytes))-1)/joinWithin
+}
+
+// Joined returns the bytes of all the long reads in one call of Files.Read.
+func Joined(ops []Op) []byte {
+	last := &ops[len(ops)-1]
+	end := last.at + len(last.Bytes)
+	return last.Region.memory[ops[0].at:end:end]
 }
 
 // admit copies n requests from the ring, completes those that it refuses, and returns the others. It reports whether

@@ -187,6 +187,6 @@ func (s *session) admit(q *ring.Request, op *Op) (refusal int64) {
 	r.users.Add(1)
 	b.users.Add(1)
 	end := q.At + uint64(q.Length)
-	*op = Op{File: b.file, Offset: int64(q.Offset), Bytes: r.memory[q.At:end:end], Region: r, Hurry: q.Flags&ring.Hurry != 0, tag: q.Tag, binding: b}
+	*op = Op{File: b.file, Offset: int64(q.Offset), Bytes: r.memory[q.At:end:end], Region: r, Hurry: q.Flags&ring.Hurry != 0, tag: q.Tag, at: int(q.At), binding: b}
 	return 0
 }
