@@ -35,7 +35,7 @@ type scratch struct {
 	fetchPlan
 
 	cached, unsummedBase bool   // what beginRead has found
-	changes              uint64 // the counter of the shard's entry in the record cache at that time
+	changes              uint64 // the counter of the shard's guard in the record cache at that time
 }
 
 var scratches = sync.Pool{New: func() any { return new(scratch) }}

@@ -8,8 +8,8 @@ import (
 
 // The cache keeps no records that were read from the index during a change: they may be older than it.
 func TestRecordCacheKeepsNothingThatChanges(t *testing.T) {
-	var x cachedShard
 	key := rfs.ShardKey{Inode: 7, Stripe: 1}
+	x := newRecordCache(0).of(key)
 	w := &scratch{buf: []byte("records"), ends: []int{7}}
 	keeps := func(changes uint64) bool {
 		x.put(w, key, changes)

@@ -209,7 +209,7 @@ type Store struct {
 	heldBytes int64
 	crowded   chan struct{} // signalled when held versions occupy too much space
 
-	records recordCache
+	records *recordCache
 	recent  recentShards
 	bases   *baseHints
 
