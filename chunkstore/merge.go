@@ -165,6 +165,14 @@ func (src source) crcOf(r record, block uint32) uint32 {
 	return r.crc(src.crc + int(block-src.Off/blockSize))
 }
 
+// appendCRCs appends what crcOf returns for n blocks in a row.
+func (src source) appendCRCs(crcs []uint32, r record, first, n uint32) []uint32 {
+	for sums := r.sums()[sumSize*(src.crc+int(first-src.Off/blockSize)):][:sumSize*n]; len(sums) >= sumSize; sums = sums[sumSize:] {
+		crcs = append(crcs, le.Uint32(sums))
+	}
+	return crcs
+}
+
 // readPieces fills dst with the pieces first to last of src, and checks each one.
 func (s *Store) readPieces(key rfs.ShardKey, r record, src source, first, last uint32, dst []byte) error {
 	if err := s.readExtent(key, r, src.posOf(first), dst, (*blockFile).read); err != nil {
@@ -223,7 +231,10 @@ func (w *scratch) checksums(crcs []uint32, key rfs.ShardKey, shard uint8, recs [
 				src, known = recs[f.rec].source(key, f.seg), i
 			}
 			if po, pe := src.piece(b); po == from && pe == to {
-				crcs = append(crcs, src.crcOf(recs[f.rec], b))
+				// The whole blocks that follow in the fragment have their checksums next in the record.
+				more := max(min(f.end, end, src.End())/blockSize, b+1) - (b + 1)
+				crcs = src.appendCRCs(crcs, recs[f.rec], b, 1+more)
+				b += more
 				continue
 			}
 		}
