@@ -78,7 +78,24 @@ func (s *Store) loadFor(w *scratch, key rfs.ShardKey, tag rfs.Tag, kind Kind) er
 	if kind == Partial {
 		return s.loadFromTag(w, key, tag)
 	}
-	return s.load(w, key)
+	return s.loadUnlessAbsent(w, key)
+}
+
+// loadUnlessAbsent is load, but remembers a shard without records until it changes. It is not for a store that is
+// being opened, whose index changes behind the cache.
+func (s *Store) loadUnlessAbsent(w *scratch, key rfs.ShardKey) error {
+	x := s.records.of(key)
+	changes, absent := x.isAbsent(key)
+	if absent {
+		w.buf, w.ends, w.fromBase = w.buf[:0], w.ends[:0], false
+		w.split()
+		return nil
+	}
+	err := s.load(w, key)
+	if err == nil && len(w.all) == 0 {
+		x.noteAbsent(key, changes)
+	}
+	return err
 }
 
 // loadAll loads all of the shard's records from the index.
@@ -213,7 +230,7 @@ func (s *Store) AppendVersionsFrom(vs []Version, key rfs.ShardKey, from rfs.Tag)
 	w := scratches.Get().(*scratch)
 	defer scratches.Put(w)
 	if from.IsZero() {
-		err = s.load(w, key)
+		err = s.loadUnlessAbsent(w, key)
 	} else {
 		err = s.loadFromTag(w, key, from)
 	}

@@ -14,7 +14,7 @@ import (
 // in the whole table, and miss the processor's caches each time.
 type recordCache struct {
 	guards  [1 << 10]cacheGuard // entry i has guard i % len(guards)
-	entries []*cachedRecords   // nil until a read needs one
+	entries []*cachedRecords    // nil until a read needs one
 }
 
 // newRecordCache returns a cache that occupies roughly the given number of bytes when full.
@@ -29,6 +29,9 @@ type cacheGuard struct {
 	mu       sync.Mutex // also guards the entries
 	changing int        // changes under way
 	changes  uint64     // incremented whenever a change begins or ends
+	// absent names a shard without records, if hasAbsent is set. The first write of a shard looks for them three times.
+	absent    rfs.ShardKey
+	hasAbsent bool
 }
 
 type cachedRecords struct {
@@ -76,6 +79,23 @@ func (x cachedShard) put(w *scratch, key rfs.ShardKey, changes uint64) {
 	}
 }
 
+// isAbsent reports whether the shard is known to have no records. If the index then has none, the caller may pass the
+// returned change counter to noteAbsent.
+func (x cachedShard) isAbsent(key rfs.ShardKey) (changes uint64, ok bool) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.changes, x.hasAbsent && x.absent == key
+}
+
+// noteAbsent is like put, for a shard without records.
+func (x cachedShard) noteAbsent(key rfs.ShardKey, changes uint64) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.changing == 0 && x.changes == changes {
+		x.absent, x.hasAbsent = key, true
+	}
+}
+
 func (x cachedShard) beginChange() { x.invalidate(1) }
 func (x cachedShard) endChange()   { x.invalidate(-1) }
 
@@ -86,6 +106,7 @@ func (x cachedShard) invalidate(changing int) {
 	defer x.mu.Unlock()
 	x.changing += changing
 	x.changes++
+	x.hasAbsent = false
 	if e := *x.entry; e != nil {
 		e.ends = e.ends[:0]
 	}

@@ -37,3 +37,30 @@ func TestRecordCacheKeepsNothingThatChanges(t *testing.T) {
 		t.Error("another shard's records")
 	}
 }
+
+// A shard counts as absent only if no change came between the look into the index and now.
+func TestAbsenceEndsWithAChange(t *testing.T) {
+	key := rfs.ShardKey{Inode: 7, Stripe: 1}
+	x := newRecordCache(0).of(key)
+	notes := func(changes uint64) bool {
+		x.noteAbsent(key, changes)
+		_, ok := x.isAbsent(key)
+		return ok
+	}
+	before, _ := x.isAbsent(key)
+	if !notes(before) {
+		t.Fatal("it notes nothing")
+	}
+	if _, ok := x.isAbsent(rfs.ShardKey{Inode: 8}); ok {
+		t.Error("another shard is absent")
+	}
+	x.beginChange()
+	during, ok := x.isAbsent(key)
+	if ok || notes(before) || notes(during) {
+		t.Error("absent during a change")
+	}
+	x.endChange()
+	if notes(before) || notes(during) {
+		t.Error("absent by a look from before the end of a change")
+	}
+}

@@ -126,7 +126,11 @@ func (s *Server) receive(
 // admitTag decides whether the target accepts p's tag, given the stored versions, the stripe's floor, and whose turn
 // it is.
 func (t *target) admitTag(w *scratch, p *wire.Prepare) (stripe.Verdict, rfs.Tag, error) {
-	if err := t.loadFrom(w, p.Key, p.Tag); err != nil {
+	from := p.Tag
+	if p.Kind() == wire.Full { // Put needs all versions, and the store remembers it if there are none
+		from = rfs.Tag{}
+	}
+	if err := t.loadFrom(w, p.Key, from); err != nil {
 		return 0, rfs.Tag{}, err
 	}
 	floor, turn := t.limits(peer.StripeOf(p.Key))
