@@ -12,6 +12,7 @@ import (
 
 func newCost() *cobra.Command {
 	o := filecost.Options{Progress: os.Stderr}
+	var parts bool
 	c := &cobra.Command{
 		Use:   "cost",
 		Short: "Measure the CPU time that files cost a client and a server, for each transport",
@@ -28,6 +29,9 @@ is needed for checksums, parity and the copy from or to the program.`,
 		Args:    cli.Args(cobra.NoArgs),
 		RunE: func(c *cobra.Command, _ []string) error {
 			r, err := o.Measure(c.Context())
+			if parts {
+				return report(c, r, err, filecost.PartsTable)
+			}
 			return report(c, r, err, filecost.Table)
 		},
 	}
@@ -36,10 +40,12 @@ is needed for checksums, parity and the copy from or to the program.`,
 	f.StringSliceVar(&o.Transports, "transport", []string{"tcp", "roce", filecost.Device},
 		"transports to measure: `LIST` of tcp, roce, dpdk, device")
 	f.IntVar(&o.MiB, "mib", 1024, "MiB in the file; the stores take up to three times as much")
+	f.IntVar(&o.UnitMiB, "unit-mib", 1, "MiB in a shard of the pool")
 	f.IntVar(&o.Rounds, "rounds", 8, "number of times that all jobs run")
 	f.StringVar(&o.Daemon, "rfsd", filepath.Join(filepath.Dir(self), "rfsd"), "`PATH` of rfsd")
 	f.StringVar(&o.Dir, "dir", "/dev/shm", "keep the stores in `DIR`")
 	f.StringVar(&o.Profiles, "profiles", "", "write the CPU profiles of \"device\" into `DIR`")
+	f.BoolVar(&parts, "parts", false, "show the parts of the time that is not needed, for \"device\"")
 	_ = c.RegisterFlagCompletionFunc("transport",
 		cobra.FixedCompletions(filecost.Transports, cobra.ShellCompDirectiveNoFileComp))
 	return c

@@ -25,6 +25,7 @@ import (
 	"rfs/internal/base/pause"
 	"rfs/internal/cli"
 	"rfs/internal/config"
+	"rfs/transport"
 )
 
 // Device is the name of the transport that stands for an RDMA adapter.
@@ -37,6 +38,7 @@ var Transports = []string{config.ModeTCP, config.ModeRoCE, config.ModeDPDK, Devi
 type Options struct {
 	Transports []string
 	MiB        int    // size of the file
+	UnitMiB    int    // size of a shard
 	Rounds     int    // number of times that all jobs run; their times add up
 	Dir        string // for the stores
 	Daemon     string // path of rfsd
@@ -54,6 +56,8 @@ type Row struct {
 	Server    Cost   `json:"server"`
 	// Disk is the time of the store's system calls. It is known only for Device, where Server leaves it out.
 	Disk time.Duration `json:"disk_ns,omitempty"`
+	// Rest splits the time of both ends that is not needed, by the names of its parts. It is known only for Device.
+	Rest map[string]time.Duration `json:"rest_ns,omitempty"`
 }
 
 // Cost is the CPU time of one end.
@@ -80,6 +84,9 @@ var jobs = []job{
 func (o Options) Measure(ctx context.Context) (rows []Row, _ error) {
 	if o.MiB < 1 || o.Rounds < 1 {
 		return nil, cli.Usage("--mib %d and --rounds %d: want more than 0 of each", o.MiB, o.Rounds)
+	}
+	if most := transport.MaxPayload >> 20; o.UnitMiB < 1 || o.UnitMiB > most {
+		return nil, cli.Usage("--unit-mib %d: want 1 to %d", o.UnitMiB, most)
 	}
 	unknown := func(name string) bool { return !slices.Contains(Transports, name) }
 	if len(o.Transports) == 0 || slices.ContainsFunc(o.Transports, unknown) {
@@ -127,7 +134,7 @@ func (o Options) measure(ctx context.Context, transport string) (rows []Row, err
 
 // start starts and mounts the cluster. Goroutines pass their profile's label on to those that they start.
 func (b *bed) start(ctx context.Context, work *harness.Workdir) (err error) {
-	d := &harness.Daemons{Program: b.Daemon, Targets: []int{0, 6}, Slots: 64, TCPOnly: true,
+	d := &harness.Daemons{Program: b.Daemon, Targets: []int{0, 6}, Slots: 64, Unit: uint32(b.UnitMiB) << 20, TCPOnly: true,
 		Capacity: int64(b.MiB+1024) << 20, Data: &harness.DataNetwork{Mode: b.transport}}
 	switch b.transport {
 	case config.ModeDPDK:
@@ -186,7 +193,9 @@ func (b *bed) round(ctx context.Context, round int, rows []Row) error {
 		load := func() error {
 			done, err := harness.Work(ctx, j.step, b.mount, 0, b.MiB, time.Hour)
 			row.Ops += int64(done.Done * j.ops)
-			row.Client.CPU += done.CPU
+			if row.Client.CPU += done.CPU; b.transport == Device {
+				row.addRest(ringPart, done.CPU)
+			}
 			return err
 		}
 		var err error
@@ -242,10 +251,10 @@ func Table(w io.Writer, rows []Row) {
 	t := harness.NewTable(w, "transport", "job", "client, us", "server, us", "needed: client, server, us",
 		"both / needed", "store's system calls, us", "cores for 400 Gbit/s: client, server")
 	for _, r := range rows {
-		us := func(d time.Duration) string { return fmt.Sprintf("%.1f", d.Seconds()*1e6/float64(r.Ops)) }
+		us := r.perOp
 		cores := func(c Cost) float64 { return c.CPU.Seconds() / float64(r.Ops) * lineRate / float64(r.Size) }
 		var needed, ratio, disk string
-		if both := r.Client.Needed + r.Server.Needed; both > 0 {
+		if both := r.needed(); both > 0 {
 			needed, disk = us(r.Client.Needed)+", "+us(r.Server.Needed), us(r.Disk)
 			ratio = fmt.Sprintf("%.2f", float64(r.Client.CPU+r.Server.CPU)/float64(both))
 		}

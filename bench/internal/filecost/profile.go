@@ -66,10 +66,13 @@ func (r *Row) addSample(end string, stack []string, d time.Duration) {
 	case cost == nil:
 		r.Client.CPU += d / 2
 		r.Server.CPU += d / 2
+		r.addRest(partOf(stack), d)
 	default:
 		cost.CPU += d
 		if in("rfs/internal/base/crc.") || in("rfs/erasure.") || copiesPayload(stack) {
 			cost.Needed += d
+		} else {
+			r.addRest(partOf(stack), d)
 		}
 	}
 }

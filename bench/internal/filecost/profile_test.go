@@ -19,8 +19,26 @@ func TestWhoPaysForASample(t *testing.T) {
 		{"", "runtime.schedule", Row{Client: Cost{1, 0}, Server: Cost{1, 0}}},
 	} {
 		var got Row
-		if got.addSample(c.end, strings.Fields(c.stack), 2); got != c.want {
+		if got.addSample(c.end, strings.Fields(c.stack), 2); got.Client != c.want.Client || got.Server != c.want.Server || got.Disk != c.want.Disk {
 			t.Errorf("%s: %+v, want %+v", c.stack, got, c.want)
+		}
+		if rest := got.Client.CPU + got.Server.CPU - got.Client.Needed - got.Server.Needed; got.Rest[partOf(strings.Fields(c.stack))] != rest {
+			t.Errorf("%s: the parts are %v, and the rest is %v", c.stack, got.Rest, rest)
+		}
+	}
+}
+
+func TestPartOfASample(t *testing.T) {
+	for stack, want := range map[string]string{
+		"runtime.memmove rfs/transport/internal/link.(*call).begin rfs/client/internal/stripeio.(*version).call": "calls and their messages",
+		"runtime.futex runtime.chansend rfs/transport/internal/link.(*call).endReply":                            schedulerPart,
+		"runtime.mallocgc rfs/chunkstore.(*Store).load":                                                          "allocations, collector, stacks",
+		"rfs/chunkstore.(*Store).load rfs/server.(*Server).read":                                                 "the store's index",
+		"rfs/chunkstore.(*Store).load rfs/server.(*Server).changes":                                              agreementPart,
+		"runtime.usleep runtime.sysmon":                                                                          schedulerPart,
+	} {
+		if got := partOf(strings.Fields(stack)); got != want {
+			t.Errorf("%s: %q, want %q", stack, got, want)
 		}
 	}
 }

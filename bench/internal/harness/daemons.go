@@ -26,6 +26,7 @@ type Daemons struct {
 	Replicas  int    // so many of the first daemons have a metadata replica; 0 is 1
 	Capacity  int64  // of each target in bytes; 0 is the default of rfsd
 	Slots     int    // of the pool; 0 is the default of rfsd
+	Unit      uint32 // of the pool in bytes; 0 is the default of rfsd
 	Netns     Netns  // in which the daemons run
 	Host      string // their IP address in Netns; if it is empty, they use free ports on loopback
 	TCPOnly   bool   // daemons and clients have the transport mode "tcp"
@@ -163,7 +164,7 @@ func (d *daemons) initialize(ctx context.Context, client config.Client) (err err
 		return err
 	})
 	if err == nil {
-		_, err = c.Meta.CreatePool(ctx, attr.PoolSpec{Name: "default", Scheme: placement.Scheme{K: 4, M: 2}, Slots: d.Slots})
+		_, err = c.Meta.CreatePool(ctx, attr.PoolSpec{Name: "default", Scheme: placement.Scheme{K: 4, M: 2}, Slots: d.Slots, Unit: d.Unit})
 	}
 	return err
 }
