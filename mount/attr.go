@@ -118,7 +118,7 @@ func (fs *fileSystem) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name stri
 		fs.recent.noteLookup(h.Pid, h.NodeId, name, &a, asked)
 	}
 	if errors.Is(err, rfs.ErrNotFound) {
-		if kept := fs.timesIn(h.NodeId).KeepName(node(h.NodeId), name, nil); kept > 0 {
+		if kept := fs.timesFor(h.Pid, h.NodeId).name(node(h.NodeId), name, nil); kept > 0 {
 			out.SetEntryTimeout(kept) // without a node id, the entry says that the name does not exist
 			return fuse.OK
 		}
@@ -126,7 +126,7 @@ func (fs *fileSystem) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name stri
 	if err != nil {
 		return c.status(err)
 	}
-	fs.fillEntry(out, h.NodeId, name, &a, fs.timesIn(h.NodeId).KeepName(node(h.NodeId), name, &a))
+	fs.fillEntry(out, h.NodeId, name, &a, fs.timesFor(h.Pid, h.NodeId).name(node(h.NodeId), name, &a))
 	fs.sizes.tell(&a, h.Pid)
 	if fs.enterDir(h, out, &a); c.owes {
 		fs.foundInDebt(c, out)
@@ -169,10 +169,10 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 	}
 	fs.tellAttr(&out.Attr, &a)
 	if !a.IsDir() {
-		out.SetTimeout(max(fs.attrTimeout(&a), fs.times().KeepAttr(&a)))
+		out.SetTimeout(max(fs.attrTimeout(&a), fs.keepAttr(in.Pid, &a)))
 	} else if !fs.nodes.noteAttr(in.NodeId, &out.Attr) || owes {
 		out.SetTimeout(0) // the next thread that finds the directory has to send a GETATTR, too
-	} else if old, root := fs.mtimeMayAge(&a); old && root { // no LOOKUP refreshes the root's attributes
+	} else if old, root := fs.mtimeMayAge(in.Pid, &a); old && root { // no LOOKUP refreshes the root's attributes
 		out.SetTimeout(fs.opts.AttrTimeout)
 	} else {
 		out.SetTimeout(fs.attrTimeout(&a))

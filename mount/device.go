@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs"
+	"rfs/internal/base/expiry"
 	"rfs/internal/base/invariants"
 	"rfs/internal/handover"
 	"rfs/mount/internal/journal"
@@ -39,6 +40,7 @@ type device struct {
 	maxRetrieve int // most bytes that one retrieval returns; a multiple of the page size
 	agreed      handover.Device
 	retriever   retriever
+	threads     *expiry.Threads // replaced by the file system's
 	hold        hold
 	notifying   notifications
 	records     *records // nil without a journal, as requests is
@@ -84,7 +86,7 @@ func inheritDevice(fd int, agreed *handover.Device, fs *fuse.ProtocolServer, cfg
 }
 
 func wrapDevice(fd int, fs *fuse.ProtocolServer, root rfs.InodeID, log *slog.Logger) (*device, error) {
-	d := &device{fd: fd, fs: fs, root: uint64(cmp.Or(root, rfs.RootInode)), log: log}
+	d := &device{fd: fd, fs: fs, root: uint64(cmp.Or(root, rfs.RootInode)), log: log, threads: new(expiry.Threads)}
 	d.large.New = func() any { return new([largeSize]byte) }
 	d.calls, d.ended = make(chan struct{}), make(chan struct{})
 	d.listens.Store(true) // no worker listens before serve

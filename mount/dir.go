@@ -32,7 +32,7 @@ func (fs *fileSystem) ReadDirPlus(cancel <-chan struct{}, in *fuse.ReadIn, out *
 		if entry == nil {
 			return false
 		}
-		known, kept := fs.timesIn(in.NodeId).LookupKept(node(in.NodeId), e.Name)
+		known, kept := fs.timesFor(in.Pid, in.NodeId).lookup(node(in.NodeId), e.Name)
 		if kept > 0 {
 			a = &known
 		}

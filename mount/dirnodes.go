@@ -293,7 +293,7 @@ func (fs *fileSystem) enterDir(h *fuse.InHeader, out *fuse.EntryOut, a *attr.Att
 		fs.retries.add(h.Pid, out.NodeId)
 	}
 	if out.EntryTimeout() > fs.opts.EntryTimeout {
-		if old, _ := fs.mtimeMayAge(a); old { // force a LOOKUP, so that each stat(2) gets fresh attributes
+		if old, _ := fs.mtimeMayAge(h.Pid, a); old { // force a LOOKUP, so that each stat(2) gets fresh attributes
 			out.SetEntryTimeout(fs.opts.EntryTimeout)
 		}
 	}
@@ -302,7 +302,7 @@ func (fs *fileSystem) enterDir(h *fuse.InHeader, out *fuse.EntryOut, a *attr.Att
 // mtimeMayAge reports whether the kernel's cached mtime of a listed directory could go stale. That matters because
 // some programs, such as Python's import, list a directory again only if its mtime has changed. A delegated directory
 // is safe: after this call, its changes wait until the kernel's copy has expired.
-func (fs *fileSystem) mtimeMayAge(a *attr.Attr) (old, root bool) {
+func (fs *fileSystem) mtimeMayAge(tid uint32, a *attr.Attr) (old, root bool) {
 	listed, root := fs.nodes.isListed(a.Inode)
-	return listed && fs.times().KeepAttr(a) == 0, root
+	return listed && fs.keepAttr(tid, a) == 0, root
 }

@@ -71,6 +71,7 @@
 //
 //	attr.go recent.go xattr.go       lookup, stat, setattr, extended attributes and ACLs
 //	names.go create.go writers.go    create, link, remove, rename, statfs; who wrote a removed file
+//	timeouts.go                      when the kernel has forgotten delegated names
 //	dir.go listing.go                directory listings
 //	stale.go dirnodes.go             races with clients that remove or move the same names
 //

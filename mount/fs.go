@@ -13,6 +13,7 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
+	"rfs/internal/base/expiry"
 	"rfs/internal/base/parallel"
 	"rfs/internal/base/pause"
 	"rfs/internal/diskcache"
@@ -34,6 +35,7 @@ type fileSystem struct {
 	hold    *hold             // the device's
 	records *records          // may be nil
 	granted client.KernelTimes
+	threads *expiry.Threads // those that have got timeouts from granted
 	opts    Options
 	log     *slog.Logger
 	logs    limitedLog
@@ -96,8 +98,8 @@ func newFileSystem(ctx context.Context, cfg Config) *fileSystem {
 		nodes:   dirNodes{of: map[rfs.InodeID]*knownDir{}},
 	}
 	fs.pages.noteDrop = fs.sizes.noteDrop
-	if cfg.Alone && cfg.FS.KernelTimes() != nil {
-		fs.granted = cfg.FS.KernelTimes()
+	if fs.threads = expiry.New(coarseClock()); cfg.Alone && cfg.FS.KernelTimes() != nil {
+		fs.granted, ctx = cfg.FS.KernelTimes(), expiry.With(ctx, fs.threads)
 	}
 	fs.base, fs.cutOff = context.WithCancel(ctx)
 	ctx, fs.endCalls = context.WithCancel(fs.base)
@@ -117,6 +119,7 @@ const closeTime = 10 * time.Second
 // aborted connection.
 func (fs *fileSystem) close() {
 	fs.cutOff()
+	fs.threads.End()
 	fs.rings.close()
 	fs.limited.close()
 	fs.pins.Close()

@@ -162,3 +162,26 @@ func TestAListedDirectoryShowsItsNewTimeAtOnce(t *testing.T) {
 		}
 	}
 }
+
+// A thread's next request tells the mount that its timeouts have begun, and another client's change then returns as
+// soon as they are over. It is never earlier.
+func TestAChangeOutlastsAThreadThatHasGoneOn(t *testing.T) {
+	a, b := two(t)
+	for i := range 10 {
+		d := fmt.Sprint("/d", i)
+		manyFiles(t, a+d, 2)
+		by, keeper := a+d, b+d
+		if i%2 == 1 { // the keeper has the directory for changes
+			by, keeper = keeper, by
+		}
+		for range 20 {
+			stat(t, keeper+"/f0")
+			want(t, "the new name", unix.Access(keeper+"/new", unix.F_OK), unix.ENOENT)
+			_, err := os.ReadFile(keeper + "/f1")
+			check(t, err)
+		}
+		check(t, os.Rename(by+"/f0", by+"/new"))
+		check(t, unix.Access(keeper+"/new", unix.F_OK))
+		want(t, "the old name", unix.Access(keeper+"/f0", unix.F_OK), unix.ENOENT)
+	}
+}

@@ -138,7 +138,7 @@ func (s *Server) assemble(j *journal.Journal, open func(*fuse.ProtocolServer) (*
 	}
 	s.fs.pages.drop, s.fs.sizes.store, s.fs.relieve = s.dev.invalidate, s.dev.store, s.dev.relieve
 	s.dev.notifying.stalled = s.abortIfDying
-	s.fs.answerLent, s.fs.fullRead = s.dev.answerLent, s.dev.fullRead
+	s.fs.answerLent, s.fs.fullRead, s.dev.threads = s.dev.answerLent, s.dev.fullRead, s.fs.threads
 	s.fs.pages.buffered.on, s.fs.pages.buffered.compare = s.dev.buffers(cfg.Options), s.dev.compare
 	s.fs.hold, s.dev.hold.exempt, s.dev.hold.onHeld = &s.dev.hold, own.isOwn, s.fs.noteHeld
 	s.fs.pins.start(s.fs, s.dev)

@@ -4,8 +4,15 @@ package mount
 const (
 	opLookup        = 1
 	opForget        = 2
+	opGetattr       = 3
 	opSetattr       = 4
+	opSymlink       = 6
+	opMknod         = 8
+	opMkdir         = 9
+	opUnlink        = 10
+	opRmdir         = 11
 	opRename        = 12
+	opLink          = 13
 	opOpen          = 14
 	opRead          = 15
 	opWrite         = 16
@@ -18,6 +25,7 @@ const (
 	opReaddir       = 28
 	opFsyncdir      = 30
 	opSetlkw        = 33
+	opCreate        = 35
 	opIoctl         = 39
 	opNotifyReply   = 41 // the kernel's answer to a retrieval
 	opBatchForget   = 42

@@ -266,6 +266,9 @@ func (w *worker) answer() bool {
 
 // carryOut writes the answer to out, and returns its length.
 func (w *worker) carryOut(out []byte) int {
+	if h := header(w.in); followsReply(h.Opcode) {
+		w.d.threads.Clear(h.Pid)
+	}
 	mark, ok := w.d.records.begin(w.in)
 	if !ok {
 		return w.d.records.refuse(w.in, out)

@@ -165,7 +165,7 @@ func (aq *acquirer) beforeMove(ctx context.Context, from, to rfs.InodeID) error 
 	}
 	wait := time.Until(until)
 	if d := aq.table.dir(to); d != nil && !d.kept.isLeaving() && d.joint == nil {
-		d.kept.extend(until)
+		d.kept.extend(time.Now(), until, wait)
 		wait = 0
 	}
 	aq.mu.Unlock()

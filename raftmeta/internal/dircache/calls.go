@@ -18,8 +18,10 @@ import (
 // Lookup returns the attributes of the inode that a name refers to. The name is neither "." nor "..".
 func (c *Cache) Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.Attr, error) {
 	here, known, after := c.reader.lookupHere(dir, name)
-	if here == nil && !known && c.acquirer.lookedUp(ctx, dir) {
-		here, known, after = c.reader.lookupHere(dir, name)
+	if here == nil && !known {
+		if c.Kernel.meet(ctx); c.acquirer.lookedUp(ctx, dir) {
+			here, known, after = c.reader.lookupHere(dir, name)
+		}
 	}
 	if here == nil && !known && c.walker.enter(ctx, dir, name) {
 		here, known, after = c.reader.lookupHere(dir, name)

@@ -145,7 +145,7 @@ func (c *Cache) StayAway(dir rfs.InodeID, until time.Time) {
 func (c *Cache) KeepUntil(dir rfs.InodeID, until time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.table.dirs[dir].kept.extend(until)
+	c.table.dirs[dir].kept.extend(time.Now(), until, time.Until(until))
 }
 
 // GetSharedAcrossGiveBack gives a directory back while the answer to its Delegate is on the way. It reports whether

@@ -3,10 +3,12 @@ package dircache
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"rfs"
+	"rfs/internal/base/expiry"
 	"rfs/internal/base/pause"
 	"rfs/raftmeta/attr"
 )
@@ -19,12 +21,13 @@ import (
 //
 // So a recall waits until the kernel's entries expire. A long timeout saves requests on this node, and delays a
 // writer on another. The timeout therefore grows with the requests for a directory, and is short again after a recall
-// has had to wait.
+// has had to wait. The mount can often tell that a timeout is over before kernelLag has passed (package expiry).
 //
 // Invariants: each timeout ends before the session's lease does, and is recorded in the directory's keptDir. A
 // directory that is being given back gets no new timeouts.
 type Kernel struct {
 	service interface{ LeaseUntil() time.Time }
+	threads atomic.Pointer[expiry.Threads] // the mount's; nil until it has looked a name up
 
 	mu        *sync.Mutex
 	table     *table
@@ -40,7 +43,7 @@ const (
 	kernelStep    = 2 * time.Millisecond
 	maxKernelTime = 800 * time.Millisecond
 	// kernelLag allows for a timeout that starts late: the kernel starts it when the asking program runs again.
-	kernelLag = 90 * time.Millisecond
+	kernelLag = expiry.Lag
 	// After a slow recall, a timeout is at most 1/waitShare of the time since that recall.
 	waitShare = 32
 	// In a directory that the session changes, the kernel caches names only after quietAnswers answers without a
@@ -59,14 +62,15 @@ const (
 
 // A keptDir records how long the kernel may still have entries of one directory.
 type keptDir struct {
-	until    time.Time // all names and their attributes have expired by then
-	absent   time.Time // the negative entries have expired by then
-	answers  int       // how many answers the kernel has got since the last pause or change
-	answered time.Time // the time of the last answer
-	newFiles int       // how many files of KeepNew are still open
-	newUntil time.Time // the attributes of those files have expired by then
-	leaving  bool      // the directory is being given back
-	walked   bool      // a program changes all that it lists (walk.go), so the kernel caches names despite changes
+	until    time.Time     // all names and their attributes have expired by then
+	longest  time.Duration // none of their timeouts is longer
+	absent   time.Time     // the negative entries have expired by then
+	answers  int           // how many answers the kernel has got since the last pause or change
+	answered time.Time     // the time of the last answer
+	newFiles int           // how many files of KeepNew are still open
+	newUntil time.Time     // the attributes of those files have expired by then
+	leaving  bool          // the directory is being given back
+	walked   bool          // a program changes all that it lists (walk.go), so the kernel caches names despite changes
 }
 
 // restart makes the next timeouts short again, after a change.
@@ -87,8 +91,12 @@ func (k *keptDir) left() time.Duration {
 	return time.Until(k.until)
 }
 
-func (k *keptDir) extend(until time.Time) {
-	if until.After(k.until) {
+// extend records a timeout that is over by until.
+func (k *keptDir) extend(now, until time.Time, life time.Duration) {
+	if now.After(k.until) {
+		k.longest = 0
+	}
+	if k.longest = max(k.longest, life); until.After(k.until) {
 		k.until = until
 	}
 }
@@ -112,7 +120,7 @@ func (k *keptDir) answer(now time.Time, shared, brief bool, waited, lease time.T
 	if life = min(life, lease.Add(-kernelLag).Sub(now)); life <= 0 {
 		return 0
 	}
-	k.extend(now.Add(life + kernelLag))
+	k.extend(now, now.Add(life+kernelLag), life)
 	return life
 }
 
@@ -154,9 +162,10 @@ func (kc *Kernel) KeepAttr(a *attr.Attr) time.Duration {
 	if f := kc.table.file(a.Inode); f != nil && kc.isSteady(a) {
 		return kc.timeout(f.dir, kc.isOnce(f))
 	}
-	until := time.Now().Add(attr.KernelTime + kernelLag)
-	if d := kc.table.dir(a.Inode); d != nil && kc.isSteady(a) && kc.mayKeep(d, time.Now()) && until.Before(kc.service.LeaseUntil()) {
-		d.kept.extend(until)
+	now := time.Now()
+	until := now.Add(attr.KernelTime + kernelLag)
+	if d := kc.table.dir(a.Inode); d != nil && kc.isSteady(a) && kc.mayKeep(d, now) && until.Before(kc.service.LeaseUntil()) {
+		d.kept.extend(now, until, attr.KernelTime)
 		return attr.KernelTime
 	}
 	return 0
@@ -253,17 +262,33 @@ func (kc *Kernel) KeepNew(a *attr.Attr) (closed func()) {
 // awaitExpiry waits until the kernel's entries of a directory have expired, or ctx ends. mu is held, and is released
 // during the wait.
 func (kc *Kernel) awaitExpiry(ctx context.Context, dir rfs.InodeID) {
+	var of *localDir
+	var early expiry.Wait
 	kc.table.pauseFor(ctx, kc.mu, dir, func(d *localDir) time.Duration {
-		if d.kept.left() <= 0 {
+		k := &d.kept
+		if k.left() <= 0 {
 			return 0
 		}
-		d.kept.leaving = true
-		wait := time.Until(d.kept.until)
-		if wait > attr.KernelTime+kernelLag || wait > 0 && !d.shared {
-			kc.waited = d.kept.until
+		k.leaving = true
+		wait := time.Until(k.until)
+		if d != of {
+			of, early = d, kc.threads.Load().Outlast(k.longest)
+			if wait > attr.KernelTime+kernelLag || wait > 0 && !d.shared {
+				kc.waited = k.until
+			}
 		}
-		return max(wait, time.Millisecond) // a new file may be closed at any moment
+		if wait = min(wait, early.Left()); wait <= 0 {
+			k.until = time.Time{}
+		}
+		return min(max(wait, time.Millisecond), k.left()) // a new file may be closed at any moment
 	})
+}
+
+// meet learns from the context of a call how to tell that the threads of the mount have taken their timeouts up.
+func (kc *Kernel) meet(ctx context.Context) {
+	if t := expiry.Of(ctx); t != nil {
+		kc.threads.Store(t)
+	}
 }
 
 // pauseFor sleeps for as long as left says, and then asks again. It returns when no time is left, the directory is

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/base/expiry"
 	"rfs/internal/simnet"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/dircache"
@@ -178,4 +179,28 @@ func TestANameThatIsReadOnceIsKeptBriefly(t *testing.T) {
 			t.Errorf("names are kept for up to %v the first time, and %v the second", first, second)
 		}
 	})
+}
+
+// A change waits for the lag of a timeout only if the thread that got it has not been heard of since.
+func TestAThreadThatGoesOnShortensARecall(t *testing.T) {
+	for _, goesOn := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			j := uncrowded(t, 2)
+			boot := time.Now()
+			threads := expiry.New(expiry.Clock{Tick: time.Millisecond, Now: func() time.Duration { return time.Since(boot) }})
+			var a attr.Attr
+			for range 3 {
+				a = metatest.Must[attr.Attr](t)(j.clients[0].Lookup(expiry.With(t.Context(), threads), j.dir, "f1"))
+			}
+			threads.Mark(7)
+			began, life := time.Now(), j.clients[0].KeepName(j.dir, "f1", &a)
+			if goesOn {
+				threads.Clear(7)
+			}
+			metatest.Must[attr.Attr](t)(j.clients[1].Unlink(t.Context(), j.dir, "f1"))
+			if took := time.Since(began); life == 0 || took <= life || goesOn && took > 2*life || !goesOn && took < life+expiry.Lag {
+				t.Errorf("in simulated time, the change took %v for a timeout of %v; the thread went on: %v", took, life, goesOn)
+			}
+		})
+	}
 }
