@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"maps"
 	"sync"
 	"time"
@@ -16,12 +17,15 @@ type bars struct {
 	mu      sync.Mutex
 	waiting map[rfs.InodeID]int       // requests that wait for the recall of a directory
 	trees   map[rfs.InodeID]time.Time // when a tree was recalled
+	lifted  watch[rfs.InodeID]        // wakes when no request waits for a directory any more
 }
 
 const (
 	// treePause is how long a tree is not delegated after a recall. Programs change files in it, and each change would
 	// wait for all readers.
 	treePause = 10 * time.Minute
+	// joinTime bounds awaitJoin. It is a little longer than a busy holder takes to answer a listing.
+	joinTime = 60 * time.Millisecond
 	// maxTrees bounds bars.trees.
 	maxTrees = 1 << 16
 )
@@ -45,6 +49,7 @@ func (b *bars) recall(object rfs.InodeID) (end func()) {
 		defer b.mu.Unlock()
 		if b.waiting[object]--; b.waiting[object] == 0 {
 			delete(b.waiting, object)
+			b.lifted.wake(object)
 		}
 	}
 }
@@ -57,6 +62,27 @@ func (b *bars) refuses(op *metapb.Delegate) bool {
 	object := rfs.InodeID(op.GetInode())
 	recalled, ok := b.trees[object]
 	return ok && time.Since(recalled) < treePause || op.GetMayJoin() && b.waiting[object] > 0
+}
+
+// awaitJoin lets a request for a joint delegation wait for the end of the directory's recall. A refused session would
+// send each change to the service meanwhile. The wait ends early if the session gets a recall, which it answers only
+// after this request.
+func (l *lead) awaitJoin(ctx context.Context, id rfs.SessionID, op *metapb.Delegate) {
+	dir := rfs.InodeID(op.GetInode())
+	if !op.GetJoint() || !l.bars.isRecalling(dir) {
+		return
+	}
+	calm := l.grants.untilRecall(id)
+	if calm == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, joinTime)
+	defer cancel()
+	defer context.AfterFunc(calm, cancel)()
+	l.await(ctx, func() (<-chan struct{}, bool) {
+		lifted := l.bars.lifted.on(dir)
+		return lifted, !l.bars.isRecalling(dir)
+	})
 }
 
 // isRecalling reports whether a request waits for the recall of an object.

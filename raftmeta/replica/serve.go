@@ -145,6 +145,7 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, t *ticket, cmd *met
 		r.st.WatchesLocks(rfs.InodeID(op.GetInode()), cmd.GetNonce(), time.Unix(0, now.Earliest)) {
 		op.Home = false
 	}
+	l.awaitJoin(ctx, rfs.SessionID(cmd.GetSession()), cmd.GetDelegate())
 	if op := cmd.GetDelegate(); op != nil && (l.bars.refuses(op) || l.isJobsTree(op)) {
 		return metapb.Refused(wire.StatusWouldBlock)
 	}
