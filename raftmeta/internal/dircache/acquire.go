@@ -92,6 +92,7 @@ func (aq *acquirer) lookedUp(ctx context.Context, dir rfs.InodeID) bool {
 	case h.UnderWay():
 		aq.lister.service.await(ctx, aq.mu, h.Arrived())
 	case looks >= firstLooks && h.mayAsk():
+		h.turnToReading()
 		cmd := aq.askFor(h, dir, grant.Read)
 		aq.mu.Unlock()
 		aq.getShared(ctx, h, cmd, maxListed)
@@ -119,6 +120,15 @@ func (aq *acquirer) sawLinked(ctx context.Context, a *attr.Attr) {
 	name := attr.NameInGroup(a.Inode)
 	if _, there := d.names[name]; !there { // the file got its second name after the group was listed
 		aq.table.put(d, name, &localFile{dir: d, name: name, attr: attr.Attr{Inode: a.Inode}})
+	}
+}
+
+// opened counts a file that the service has opened for reading. A joint delegation would have saved that, too.
+func (aq *acquirer) opened(a *attr.Attr) {
+	aq.mu.Lock()
+	defer aq.mu.Unlock()
+	if h := aq.histories.peek(a.Parent); h != nil && aq.table.dir(a.Parent) == nil {
+		h.countOpen()
 	}
 }
 

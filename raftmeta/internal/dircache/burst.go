@@ -36,11 +36,10 @@ func (b *burst) end(done int) time.Time {
 	return b.last.Add(min(max(gapFactor*mean, leastGap), mostGap))
 }
 
-// awaitBurst waits for the end of the burst in a recalled directory, and reports whether there was one. mu is held,
-// and is released during the wait.
-func (rl *releaser) awaitBurst(ctx context.Context, dir rfs.InodeID) (busy bool) {
+// awaitBurst waits for the end of the burst in a recalled directory. mu is held, and is released during the wait.
+func (rl *releaser) awaitBurst(ctx context.Context, dir rfs.InodeID) {
 	recalled, term := rl.table.dir(dir), time.Now().Add(burstTerm)
-	return rl.table.pauseFor(ctx, rl.mu, dir, func(d *localDir) time.Duration {
+	rl.table.pauseFor(ctx, rl.mu, dir, func(d *localDir) time.Duration {
 		if d != recalled || d.joint == nil {
 			return 0
 		}

@@ -46,6 +46,7 @@ func (c *Cache) Lookup(ctx context.Context, dir rfs.InodeID, name string) (attr.
 	c.fetcher.recordAnswer(q, &a, err)
 	c.acquirer.sawLinked(ctx, &a)
 	if q.d != nil && err == nil {
+		c.joints.found(q.d, &a)
 		if here, _, _ = c.reader.lookupHere(dir, name); here != nil {
 			// Prefer the cached attributes, which the kernel may cache, too.
 			return *here, nil
@@ -310,6 +311,7 @@ func (c *Cache) Open(ctx context.Context, ino rfs.InodeID, mode attr.OpenMode) (
 	res := openResult(rep)
 	if mode == attr.OpenRead {
 		c.acquirer.sawLinked(ctx, &res.Attr)
+		c.acquirer.opened(&res.Attr)
 	}
 	return res, err
 }

@@ -14,6 +14,7 @@ type localDir struct {
 	shared bool        // the delegation is for reading only, and other sessions may have one, too
 	tree   rfs.InodeID // the tree whose delegation covers the directory; 0 if it has its own
 	done   int         // how many changes the session has made here without the service
+	opened int         // how many files it has opened here for reading without the service
 
 	attr  attr.Attr
 	known bool // attr is valid, except perhaps for the size, link count and times, which change with the names
@@ -60,6 +61,9 @@ func (d *localDir) isAbsent(name string) bool {
 	return d.complete || d.others != nil && d.others.lacks(name)
 }
 
+// worth returns the number of commands that a joint delegation has saved.
+func (d *localDir) worth() int { return d.done + openCost*d.opened }
+
 // edited notes that a name may have changed.
 func (d *localDir) edited() {
 	d.edits++
@@ -72,7 +76,7 @@ func (d *localDir) changedHere(names bool) {
 	d.done++
 	d.kept.restart()
 	if d.joint != nil {
-		d.joint.burst.last = time.Now()
+		d.joint.burst.last, d.joint.finds = time.Now(), 0
 	}
 	if names {
 		d.edited()

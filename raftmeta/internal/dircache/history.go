@@ -57,6 +57,8 @@ type history struct {
 	// The remaining fields concern joint delegations.
 	left     time.Time // when a review last returned the delegation
 	patience int       // how many idle reviews the delegation survives
+	retry    int       // so many look-ups end a pause without shared delegations early; 0 for never
+	refusals int       // requests for changes that were refused since the last one
 	doubts   int       // number of early recalls while the session had claimed names ahead (series.go)
 }
 
@@ -88,6 +90,13 @@ func (h *history) countChange(commands int) bool {
 	return h.changes.Use() && !h.UnderWay()
 }
 
+// countOpen counts the commands of an open towards a joint delegation. The session asks only at its next change.
+func (h *history) countOpen() {
+	for i := 0; i < openCost && h.isCrowded(); i++ {
+		h.changes.Use()
+	}
+}
+
 // changesNeeded returns after how many changes the session asks for the directory.
 func (h *history) changesNeeded() int64 { return h.changes.Length() }
 
@@ -113,10 +122,20 @@ func (h *history) cameAhead(mode grant.Mode) bool { return h != nil && h.ahead[m
 func (h *history) setAhead(mode grant.Mode, ahead bool) { h.ahead[mode] = ahead }
 
 // mayAsk reports whether the session may ask for a shared delegation now. One of several writers does not, because
-// that would keep the others from joining.
+// that would keep the others from joining. A former holder of a joint delegation that keeps reading need not pause,
+// because the other holders are probably leaving, too.
 func (h *history) mayAsk() bool {
 	now := time.Now()
-	return !h.UnderWay() && h.reading.Over(now) && !(h.lost && now.Sub(h.changed) < busyTime)
+	due := h.reading.Over(now) || h.retry > 0 && h.looks >= h.retry
+	return !h.UnderWay() && due && !(h.lost && now.Sub(h.changed) < busyTime)
+}
+
+// turnToReading notes that look-ups ask for a shared delegation. If it follows a joint one, it is granted only after
+// all writers have left. So the recalls from their time no longer keep the kernel from caching.
+func (h *history) turnToReading() {
+	if h.retry > 0 {
+		h.lost, h.uncachedUntil = false, time.Time{}
+	}
 }
 
 // isUncontended reports whether no request is unanswered, and no recall or refusal has raised the back-off for
@@ -131,7 +150,7 @@ func (h *history) beginRequest(mode grant.Mode) {
 	h.Begin()
 	h.asked = time.Now()
 	if mode == grant.Read {
-		h.looks = 0
+		h.looks, h.retry = 0, min(2*h.retry, maxListed)
 	}
 }
 
@@ -149,20 +168,25 @@ func (h *history) stayAway() {
 	h.reading.Begin(now)
 }
 
-// refusedChanges notes that a delegation for changes was refused. crowded says that a joint one may succeed.
+// refusedChanges notes that a delegation for changes was refused. crowded says that a joint one may succeed. The
+// service refuses all while a listing waits for the holders, so the first refusals do not raise the back-off.
 func (h *history) refusedChanges(crowded bool) {
-	h.changes.Refused()
+	if h.refusals++; !crowded || h.refusals > freeRefusals {
+		h.changes.Refused()
+	}
 	h.crowded = h.crowded || crowded
 }
 
 // recalled records a recall. done is the number of local changes under the delegation, and j is nil unless it was
-// joint. watched says that a listing has interrupted a burst of changes.
+// joint. watched says that a listing has recalled a joint one. done is then localDir.worth.
 func (h *history) recalled(shared bool, j *joint, done int, watched bool) {
 	h.crowded = watched || j != nil && j.hasMetOthers()
 	if j != nil && j.hasGuesses() && done < earlyRecall {
 		h.doubts = min(h.doubts+1, maxDoubts)
 	}
-	if now := time.Now(); now.Sub(h.asked) < contendedTime {
+	if j != nil {
+		h.retry = readerLooks / 2
+	} else if now := time.Now(); now.Sub(h.asked) < contendedTime {
 		h.barKernel(now.Add(contendedTime))
 	}
 	switch {
@@ -171,15 +195,18 @@ func (h *history) recalled(shared bool, j *joint, done int, watched bool) {
 		h.lost = true
 	case watched:
 		h.lastedJointly(done)
+	case j == nil && done < worthJoining && h.changes.IsFirst(): // as for a refusal: the other session came at once
+		h.changes.Refused()
+		h.crowded = true
 	default:
 		h.changes.Lasted(int64(done))
 	}
 	h.changes.Recount()
 }
 
-// lastedJointly adapts the back-off when a joint delegation ends. done is the number of local changes made under it.
-func (h *history) lastedJointly(done int) {
-	if done >= worthJoining {
+// lastedJointly adapts the back-off when a joint delegation ends. worth is the number of commands that it has saved.
+func (h *history) lastedJointly(worth int) {
+	if worth >= worthJoining {
 		h.changes.Reset()
 	} else if h.changes.Length() < maxJoinPause {
 		h.changes.Refused()
@@ -187,13 +214,14 @@ func (h *history) lastedJointly(done int) {
 }
 
 // leftToList notes that the session gives a joint delegation back because a program lists the directory.
-func (h *history) leftToList(done int) {
+func (h *history) leftToList(worth int) {
 	h.crowded = true
-	h.lastedJointly(done)
+	h.lastedJointly(worth)
 }
 
 // joined notes a new joint delegation. A session that comes back soon after it has left stays longer this time.
 func (h *history) joined() {
+	h.refusals = 0
 	if time.Since(h.left) < maxPatience*reviewTime {
 		h.patience = min(4*h.patience+3, maxPatience)
 	} else {
@@ -205,11 +233,15 @@ func (h *history) joined() {
 // session has been idle in the directory, and its only holder.
 func (h *history) shouldLeave(idle, alone int) bool { return idle > h.patience || alone > 1+h.patience }
 
-// leftJoint notes that a review gives a joint delegation back. done is the number of local changes made under it.
-// crowded says that the next delegation should be joint again.
-func (h *history) leftJoint(done int, crowded bool) {
-	h.left, h.crowded = time.Now(), crowded
-	if h.lastedJointly(done); !crowded {
+// onlyReads reports whether to return a joint delegation under which the session has found so many files since its
+// last change.
+func (h *history) onlyReads(finds int) bool { return finds >= readerLooks*(1+h.patience) }
+
+// leftJoint notes that the session gives a joint delegation back by itself. crowded says that the next delegation
+// should be joint again.
+func (h *history) leftJoint(worth int, crowded bool) {
+	h.left, h.crowded, h.retry = time.Now(), crowded, readerLooks/2
+	if h.lastedJointly(worth); !crowded {
 		h.changes.Reset()
 	}
 }
@@ -230,7 +262,7 @@ func (h *history) barKernel(until time.Time) {
 // writer is probably still at work, so the kernel caches no names for busyTime. This is only a guess, since the ctime
 // comes from another machine's clock.
 func (h *history) gotShared(dir *attr.Attr) {
-	if !h.lost {
+	if h.retry = 0; !h.lost {
 		return
 	}
 	now := time.Now()

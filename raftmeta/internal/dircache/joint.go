@@ -7,6 +7,7 @@ import (
 
 	"rfs"
 	"rfs/placement"
+	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
 
@@ -39,13 +40,19 @@ type jointDirs struct {
 const (
 	// A session asks for a joint delegation once early recalls have raised its back-off to crowdedAfter.
 	crowdedAfter = 8
-	// A joint delegation costs three commands, so it was worthwhile if it had worthJoining changes. Each one that was
+	// A joint delegation costs three commands, so it was worthwhile if it has saved worthJoining. Each one that was
 	// not doubles the back-off, up to maxJoinPause changes.
 	worthJoining, maxJoinPause = 4, 32
+	// freeRefusals is how many refusals in a row leave the back-off as it is.
+	freeRefusals = 3
+	// openCost is the number of commands for opening and closing a file without a delegation.
+	openCost = 2
 	// reviewTime is the time between two reviews. It is longer than the kernel caches a new file's attributes.
 	reviewTime = 200 * time.Millisecond
 	// maxPatience is the maximum number of idle reviews for which a session keeps the directory.
 	maxPatience = 15
+	// A session has turned to reading after readerLooks look-ups without a change.
+	readerLooks = 8
 	// maxReturned bounds the claims that one look-up gives back.
 	maxReturned = 16
 )
@@ -61,6 +68,7 @@ type joint struct {
 	others   bool            // the answer to the last claim reported other holders
 	alone    int             // reviews with changes since other holders were last reported
 	idle     int             // reviews since the last change
+	finds    int             // existing files that look-ups have fetched since the last change
 	counting chan Closed     // receives the answer to recount; nil if none is awaited
 	burst    burst
 
@@ -132,7 +140,7 @@ func (jd *jointDirs) review(d *localDir) {
 		j.idle++
 	}
 	if h := jd.histories.of(dir); h.shouldLeave(j.idle, j.alone) {
-		h.leftJoint(d.done, j.met && d.done == j.done)
+		h.leftJoint(d.worth(), j.met && d.done == j.done)
 		jd.releaser.giveBackSoon(dir, d)
 		return
 	}
@@ -205,7 +213,26 @@ func (jd *jointDirs) leave(ctx context.Context, dir rfs.InodeID) {
 		return
 	}
 	if jd.kernel.awaitExpiry(ctx, dir); jd.table.dir(dir) == d {
-		jd.histories.of(dir).leftToList(d.done)
+		jd.histories.of(dir).leftToList(d.worth())
+		jd.releaser.giveBackSoon(dir, d)
+	}
+}
+
+// found counts an existing file that a look-up in d has fetched. It gives a joint delegation back if the session only
+// reads by now, as after a job's barrier. Until all holders have left, none can get the directory for reading.
+func (jd *jointDirs) found(d *localDir, a *attr.Attr) {
+	j := d.joint
+	if j == nil || a.IsDir() {
+		return
+	}
+	jd.mu.Lock()
+	defer jd.mu.Unlock()
+	dir := d.attr.Inode
+	if j.finds++; jd.table.dir(dir) != d || d.kept.isLeaving() || time.Since(j.burst.last) <= mostGap {
+		return
+	}
+	if h := jd.histories.of(dir); h.onlyReads(j.finds) {
+		h.leftJoint(d.worth(), true)
 		jd.releaser.giveBackSoon(dir, d)
 	}
 }

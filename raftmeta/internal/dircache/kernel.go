@@ -292,8 +292,8 @@ func (kc *Kernel) meet(ctx context.Context) {
 }
 
 // pauseFor sleeps for as long as left says, and then asks again. It returns when no time is left, the directory is
-// gone, or ctx ends, and reports whether it has slept. mu is held, and is released during each sleep.
-func (tb *table) pauseFor(ctx context.Context, mu *sync.Mutex, dir rfs.InodeID, left func(*localDir) time.Duration) (slept bool) {
+// gone, or ctx ends. mu is held, and is released during each sleep.
+func (tb *table) pauseFor(ctx context.Context, mu *sync.Mutex, dir rfs.InodeID, left func(*localDir) time.Duration) {
 	for d := tb.dir(dir); d != nil && ctx.Err() == nil; d = tb.dir(dir) {
 		wait := left(d)
 		if wait <= 0 {
@@ -302,7 +302,5 @@ func (tb *table) pauseFor(ctx context.Context, mu *sync.Mutex, dir rfs.InodeID, 
 		mu.Unlock()
 		pause.For(ctx, wait)
 		mu.Lock()
-		slept = true
 	}
-	return slept
 }

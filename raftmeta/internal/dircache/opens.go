@@ -57,6 +57,7 @@ func (o *localOpens) newestGrant() uint64 { return o.newest }
 
 // add counts an unreported open for reading of a file in d, and returns its grant number.
 func (o *localOpens) add(ino rfs.InodeID, d *localDir) uint64 {
+	d.opened++
 	o.unknown[ino] = localOpen{d.attr.Inode, o.unknown[ino].count + 1}
 	return o.newest
 }

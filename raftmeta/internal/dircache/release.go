@@ -42,7 +42,9 @@ func (rl *releaser) recalled(ctx context.Context, answer *metapb.RecallDone, who
 		await(ctx, rl.mu, h.Arrived())
 	}
 	rl.leaveTree(ctx, dir)
-	watched := whole && rl.awaitBurst(ctx, dir)
+	if whole {
+		rl.awaitBurst(ctx, dir)
+	}
 	if rl.kernel.awaitExpiry(ctx, dir); ctx.Err() != nil {
 		rl.mu.Unlock()
 		return false
@@ -53,7 +55,10 @@ func (rl *releaser) recalled(ctx context.Context, answer *metapb.RecallDone, who
 	if d != nil {
 		j = d.joint
 	}
-	done := rl.giveBack(dir)
+	done, watched := rl.giveBack(dir), whole && j != nil
+	if watched {
+		done = d.worth()
+	}
 	if answered {
 		rl.backlog.add(deferred{cmd: &metapb.Command{Op: &metapb.Command_RecallDone{RecallDone: answer}}})
 	}

@@ -58,8 +58,8 @@ func testAWatchedDirectory(t *testing.T) {
 	}
 }
 
-// Half of the clients publish frames by rename. The others poll the directory, and remove the frames that they find.
-// Most changes need no command.
+// Half of the clients publish frames by rename. The others poll the directory, and read and remove the frames that they
+// find. Most changes need no command.
 func TestAQueueOfFiles(t *testing.T) {
 	for _, pairs := range []int{1, 4} {
 		synctest.Test(t, func(t *testing.T) {
@@ -74,8 +74,8 @@ func TestAQueueOfFiles(t *testing.T) {
 			wg.Wait()
 			commands = j.proposals() - commands
 			t.Logf("%d pairs: %d commands and %d requests in %v", pairs, commands, j.requests(), time.Since(began))
-			if all := pairs * frames; commands > uint64(all*2/3) || j.requests() > int64(2*all) {
-				t.Error("too many: without delegations a frame takes three commands and four look-ups")
+			if all := pairs * frames; commands > uint64(all/3+100) || j.requests() > int64(2*all) {
+				t.Error("too many: without delegations a frame takes five commands and five queries")
 			}
 		})
 	}
@@ -106,9 +106,7 @@ func (j *jointDir) consume(cl *Client, prefix string, frames int) {
 			if !slices.ContainsFunc(list, func(e attr.DirEntry) bool { return e.Name == name }) {
 				break
 			}
-			var a attr.Attr
-			if a, err = cl.Lookup(ctx, j.dir, name); err == nil {
-				cl.KeepName(j.dir, name, &a)
+			if err = j.readFile(cl, name); err == nil {
 				time.Sleep(frameTime)
 				_, err = cl.Unlink(ctx, j.dir, name)
 			}
@@ -149,5 +147,62 @@ func TestAListingWaitsForABurst(t *testing.T) {
 		if wg.Wait(); took > dircache.BurstTerm/4 {
 			t.Errorf("in simulated time, a look-up took %v", took)
 		}
+	})
+}
+
+// readFile finds, opens and closes a file as a kernel does, with an fstat.
+func (j *jointDir) readFile(cl *Client, name string) error {
+	ctx := j.T.Context()
+	a, err := cl.Lookup(ctx, j.dir, name)
+	if err == nil {
+		cl.KeepName(j.dir, name, &a)
+		_, err = cl.Open(ctx, a.Inode, attr.OpenRead)
+	}
+	if err == nil {
+		_, err = cl.Getattr(ctx, a.Inode)
+		cl.Release(a.Inode, attr.OpenRead|attr.Unwritten)
+	}
+	return err
+}
+
+// Ranks write into one directory, and then read each other's files. They soon have it for reading, and so do their
+// kernels.
+func TestWritersTurnToReading(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const ranks, each = 4, 100
+		j := crowded(t, ranks)
+		commands, requests := j.proposals(), j.requests()
+		j.inStep(each, func(n, i int) error { return j.readFile(j.clients[n], fileOf((n+1)%ranks, i)) })
+		commands, requests = j.proposals()-commands, j.requests()-requests
+		t.Logf("%d commands and %d requests", commands, requests)
+		if commands > ranks*each/4 || requests > ranks*each/2 {
+			t.Error("too many: without delegations a file takes two commands and two queries")
+		}
+		for n, cl := range j.clients {
+			if _, life := cl.LookupKept(j.dir, fileOf(0, 0)); life == 0 {
+				t.Errorf("the kernel of client %d may keep no name", n)
+			}
+		}
+	})
+}
+
+// A client that wants to join while a listing waits for another holder gets the directory after that listing.
+func TestAJoinWaitsForAListing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := crowded(t, 2)
+		busy, late := j.clients[0], j.clients[1]
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		wg.Go(func() { j.publish(busy, "busy", 200) })
+		wg.Go(func() {
+			_, _, err := j.session(attr.Events{}).Readdir(t.Context(), j.dir, 0, 0, false)
+			metatest.OK(t, err)
+		})
+		time.Sleep(dircache.BurstTerm / 2)
+		if late.names.Has(j.dir) {
+			t.Fatal("the idle holder has not answered the listing")
+		}
+		j.publish(late, "late", 1)
+		j.wantJoint(late)
 	})
 }
