@@ -47,7 +47,7 @@ const (
 	// After a slow recall, a timeout is at most 1/waitShare of the time since that recall.
 	waitShare = 32
 	// In a directory that the session changes, the kernel caches names only after quietAnswers answers without a
-	// change.
+	// change. Paths lead through its subdirectories all the while, so their names count in spite of changes.
 	quietAnswers = 16
 	// The kernel caches the attributes of a new file only after it has made manyMade files without a pause.
 	manyMade = 8
@@ -66,6 +66,8 @@ type keptDir struct {
 	longest  time.Duration // none of their timeouts is longer
 	absent   time.Time     // the negative entries have expired by then
 	answers  int           // how many answers the kernel has got since the last pause or change
+	quiet    int           // how many it has got since the last change
+	paths    int           // how many it has got about subdirectories
 	answered time.Time     // the time of the last answer
 	newFiles int           // how many files of KeepNew are still open
 	newUntil time.Time     // the attributes of those files have expired by then
@@ -74,7 +76,7 @@ type keptDir struct {
 }
 
 // restart makes the next timeouts short again, after a change.
-func (k *keptDir) restart() { k.answers = 0 }
+func (k *keptDir) restart() { k.answers, k.quiet = 0, 0 }
 
 // leave ends all further caching, because the directory is about to be given back.
 func (k *keptDir) leave() { k.leaving = true }
@@ -110,10 +112,14 @@ func (k *keptDir) answer(now time.Time, shared, brief bool, waited, lease time.T
 	if k.answered = now; !brief || k.answers < quietAnswers {
 		k.answers++
 	}
-	life := min(time.Duration(k.answers)*kernelStep, now.Sub(waited)/waitShare, maxKernelTime)
-	if !shared && !k.walked && life < quietAnswers*kernelStep {
+	if k.quiet++; brief {
+		k.paths++
+	}
+	calm, steady := now.Sub(waited)/waitShare, k.quiet >= quietAnswers || brief && k.paths >= quietAnswers
+	if !shared && !k.walked && (!steady || calm < quietAnswers*kernelStep) {
 		return 0
 	}
+	life := min(time.Duration(k.answers)*kernelStep, calm, maxKernelTime)
 	if brief || life < attr.KernelTime {
 		life = attr.KernelTime
 	}
@@ -131,7 +137,8 @@ func (kc *Kernel) KeepName(dir rfs.InodeID, name string, a *attr.Attr) time.Dura
 	kc.mu.Lock()
 	defer kc.mu.Unlock()
 	d, f, known := kc.table.find(dir, name)
-	if known && (a == nil && f == nil && d.shared || a != nil && f != nil && f.attr.Inode == a.Inode && kc.isSteady(a)) {
+	same := a != nil && f != nil && f.attr.Inode == a.Inode
+	if known && (a == nil && f == nil || same && (kc.isSteady(a) || kc.isCrowded(a))) {
 		if f != nil {
 			f.lookups++
 		}
@@ -191,6 +198,13 @@ func (kc *Kernel) isSteady(a *attr.Attr) bool {
 	return is != nil && is.Change == a.Change && is.Ctime == a.Ctime && !kc.opens.hasWriter(a.Inode) && (a.IsDir() || a.Mode&(syscall.S_ISUID|syscall.S_ISGID) == 0)
 }
 
+// isCrowded reports whether a is a directory that this session and others are changing right now, between two joint
+// delegations. Its size and times may lag as they do under these. mu is held.
+func (kc *Kernel) isCrowded(a *attr.Attr) bool {
+	h := kc.histories.peek(a.Inode)
+	return a.IsDir() && h != nil && h.crowded && time.Since(h.changed) < busyTime
+}
+
 // isOnce reports whether a file under a shared delegation is likely to be used only once, because no program has
 // listed its directory or looked it up before. Ranks that each read one file gain nothing from a long timeout, and
 // the next writer would have to wait for it. mu is held.
@@ -199,12 +213,12 @@ func (kc *Kernel) isOnce(f *localFile) bool {
 	return f.dir.shared && !f.dir.isGroup() && f.lookups <= 1 && !h.wasListed()
 }
 
-// entryTimeout chooses the timeout for a name in d with the attributes a, which are steady or nil. A subdirectory
+// entryTimeout chooses the timeout for a name in d with the attributes a, which may be nil. A subdirectory
 // always gets the shortest one. Many paths share its name, so a longer timeout would save little, and writers in the
 // top directories would always have to wait. mu is held.
 func (kc *Kernel) entryTimeout(d *localDir, a *attr.Attr, once bool) time.Duration {
 	life := kc.timeout(d, once || a != nil && a.IsDir())
-	if a == nil || life == 0 {
+	if a == nil || a.IsDir() || life == 0 {
 		return life
 	}
 	if _, in := kc.table.attr(a.Inode); in.isGroup() {

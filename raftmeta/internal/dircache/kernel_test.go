@@ -204,3 +204,54 @@ func TestAThreadThatGoesOnShortensARecall(t *testing.T) {
 		})
 	}
 }
+
+// In a directory of its own a kernel keeps subdirectories while it makes files, and after that also missing names.
+// A pause only makes the timeouts short again.
+func TestWhatTheKernelKeepsOfItsOwnDirectory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := uncrowded(t, 1)
+		cl := j.clients[0]
+		j.makeFiles(3)
+		sub := metatest.Must[attr.Attr](t)(cl.Mkdir(t.Context(), j.dir, "sub", 0o755, 0, 0))
+		var path, missing time.Duration
+		for range 20 {
+			j.makeFiles(1)
+			path, missing = cl.KeepName(j.dir, "sub", &sub), cl.KeepName(j.dir, "none", nil)
+		}
+		if path != attr.KernelTime || missing != 0 {
+			t.Errorf("between changes, a subdirectory is kept for %v, and a missing name for %v", path, missing)
+		}
+		for range 20 {
+			time.Sleep(200 * time.Millisecond)
+			missing = cl.KeepName(j.dir, "none", nil)
+		}
+		if missing != attr.KernelTime {
+			t.Errorf("without changes, a missing name is kept for %v", missing)
+		}
+	})
+}
+
+// Between two joint delegations, a writer's paths need no query for the directory. Other clients' paths do.
+func TestTheKernelKeepsTheNameOfACrowdedDirectory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := crowded(t, 2)
+		writer, other := j.clients[0], j.session(attr.Events{})
+		root, _, err := other.Readdir(t.Context(), rfs.RootInode, 0, 0, false)
+		metatest.OK(t, err)
+		kept := func(cl *Client) (life time.Duration) {
+			for range 4 {
+				a := metatest.Must[attr.Attr](t)(cl.Lookup(t.Context(), rfs.RootInode, root[0].Name))
+				life = cl.KeepName(rfs.RootInode, root[0].Name, &a)
+			}
+			return life
+		}
+		_, _, err = other.Readdir(t.Context(), j.dir, 0, 0, false)
+		metatest.OK(t, err)
+		metatest.Must[attr.Attr](t)(j.make(writer, "new"))
+		busy, others := kept(writer), kept(other)
+		time.Sleep(time.Second)
+		if idle := kept(writer); busy != attr.KernelTime || others != 0 || idle != 0 {
+			t.Errorf("the name is kept for %v, by another client for %v, and after the changes for %v", busy, others, idle)
+		}
+	})
+}
