@@ -36,14 +36,14 @@ func TestConvoysFollowTheCrowd(t *testing.T) {
 			ranks         int
 			unchanged     bool
 			queued, packs int32         // at least, and at most
-			trips         time.Duration // at most
+			took          time.Duration // at most
 		}{
-			{"files that change again", 16, false, 0, 0, 100},
-			{"too few ranks", leastCrowd - 1, true, 0, 0, 100},
-			{"a crowd", 16, true, 1580, 102, 206},
-			{"one rank is left", 1, true, 0, 1, 103},
+			{"files that change again", 16, false, 0, 0, 100 * trip},
+			{"too few ranks", leastCrowd - 1, true, 0, 0, 100 * trip},
+			{"a crowd", 16, true, 1580, 102, 206 * trip},
+			{"one rank is left", 1, true, 0, 1, 103 * trip},
 		} {
-			if queued, packs, took := run(x.ranks, x.unchanged); queued < x.queued || packs > x.packs || took > x.trips*trip {
+			if queued, packs, took := run(x.ranks, x.unchanged); queued < x.queued || packs > x.packs || took > x.took {
 				t.Errorf("%d files in %d packs took %v, want %+v", queued, packs, took, x)
 			}
 		}

@@ -107,7 +107,7 @@ func (w *Wait) Left() time.Duration {
 		}
 		// The kernel rounds a timeout up to ticks, and an entry is still valid in its last tick.
 		tick := t.clock.Tick
-		life := (w.life+tick-1)/tick*tick + tick
+		life := (w.life + tick - 1).Truncate(tick) + tick
 		w.end, w.coarseEnd = time.Now().Add(life), t.clock.Now()+life-tick/2
 	}
 	if left := time.Until(w.end); left > 0 {

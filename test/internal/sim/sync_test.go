@@ -192,7 +192,8 @@ func TestFilesThatAreSyncedTogether(t *testing.T) {
 				files := a.syncTogether(fmt.Sprint(round), len(steps), overwrites)
 				packed = !slices.ContainsFunc(files, isUnpacked)
 				for i, f := range files {
-					name, err := fmt.Sprint(round, "/", i), error(nil)
+					name := fmt.Sprint(round, "/", i)
+					var err error
 					if wants[name] = numbered(i); packed {
 						wants[name], err = steps[i](a, f, name, wants[name])
 					} else {
