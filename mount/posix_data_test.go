@@ -298,15 +298,15 @@ func TestSyncFlagsOfASingleWrite(t *testing.T) {
 	s, d := mounttest.Shared(t)
 	fd := open(t, create(t, d+"/sync-flags"), unix.O_WRONLY)
 	defer os.Remove(d + "/sync-flags")
-	syncs := func() (n float64) {
+	syncs := func() (n float64) { // a PREPARE that asks for a flush counts among them
 		for name, v := range measure(t, s) {
-			if strings.HasPrefix(name, `rfs_requests_total{op="sync",side="client"`) {
+			if strings.HasPrefix(name, `rfs_client_target_seconds_count{op="sync"`) {
 				n += v
 			}
 		}
 		return n
 	}
-	const writes = 20 // more than the leader's own SYNCs could explain
+	const writes = 20
 	for _, flag := range []int{unix.RWF_DSYNC, unix.RWF_SYNC} {
 		before := syncs()
 		for i := range int64(writes) {

@@ -297,7 +297,7 @@ type target struct {
 var requestSeconds = func() *prometheus.HistogramVec {
 	v := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name:    "rfs_client_target_seconds",
-		Help:    "Time from a request to a target to its answer.",
+		Help:    "Time from a request to a target to its answer. A prepare that waits for a flush counts as a sync.",
 		Buckets: prometheus.ExponentialBuckets(50e-6, 2, 20),
 	}, []string{"op", "target"})
 	metrics.Registry.MustRegister(v)
