@@ -273,6 +273,7 @@ func (fs *FS) endOpen(ctx context.Context, f *File) error {
 		fs.meta.Release(ino.id, mode)
 	case confirms && err == nil:
 		fs.meta.ReleaseWith(ino.id, mode, *spec)
+		ino.stripes().Reported(spec.Clock)
 	default:
 		a, failed := fs.meta.CloseFile(ctx, ino.id, mode, *spec)
 		if failed == nil {

@@ -123,8 +123,9 @@ func (rp *reporter) beginReport(syncing bool) (spec *attr.CommitSpec, told func(
 		return nil, func(attr.Attr) {}
 	}
 	spec = &attr.CommitSpec{Clock: clock, Stripes: new(rp.stripes().Stripes()), Unsent: rp.buffers.FirstUnsent(rp.filled.Sure())}
-	if rp.size.Edited() {
-		spec.Run = rp.filled.EndRun()
+	// The service forgets unsure bytes when a second writer comes, so the next report repeats their run.
+	if spec.Run = rp.filled.Run(); spec.Unsent == 0 || !rp.grants.Alone() {
+		rp.filled.EndRun()
 	}
 	var mark uint64
 	if unsynced {

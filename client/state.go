@@ -108,6 +108,7 @@ func (st *fileState) adoptTruncated(a *attr.Attr) {
 		st.size.Truncate(a)
 	}
 	st.adopt(a)
+	st.filled.Cut(st.size.Now())
 	st.buffers.Invalidate()
 }
 

@@ -67,7 +67,7 @@ func (c *Client) Release(ino rfs.InodeID, mode attr.OpenMode) {
 	}
 }
 
-// ReleaseWith is CloseFile that does not wait for the service.
+// ReleaseWith is CloseFile that does not wait for the service. A recall of the file does.
 func (c *Client) ReleaseWith(ino rfs.InodeID, mode attr.OpenMode, spec attr.CommitSpec) {
 	if c = c.For(ino); c.Session() != 0 {
 		c.names.Editor.Close(&metapb.CloseOne{Inode: uint64(ino), Mode: uint32(mode), Commit: c.commitOf(ino, &spec)}, nil)

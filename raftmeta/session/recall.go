@@ -79,6 +79,10 @@ func (c *Client) answerRecall(ctx context.Context, ev *attr.Events, r grant.Reca
 		} else if ev.Recall != nil {
 			ev.Recall(recall)
 		}
+		// The client may have forgotten the file, and the next writer must not overtake its last report.
+		if err := c.backlog.FlushReport(ctx, r.Object); err != nil {
+			return err
+		}
 		defer c.home.recall(ctx, done, false)()
 	case grant.Locks:
 		defer c.home.recall(ctx, done, true)()

@@ -72,6 +72,9 @@ func (f *Filled) Vouch() {
 	}
 }
 
+// Run returns the run.
+func (f *Filled) Run() attr.Run { return f.run }
+
 // EndRun returns the run, and begins an empty one.
 func (f *Filled) EndRun() (run attr.Run) {
 	run, f.run = f.run, attr.Run{}

@@ -49,6 +49,7 @@ type Backlog struct {
 
 	overwrites map[rfs.InodeID]uint64 // the number of each file's last overwrite, until the service has accepted it
 
+	reports    map[rfs.InodeID]uint64 // the number of each file's last unanswered close with a commit that nobody awaits
 	authors    authors
 	dependents dependents
 
@@ -100,6 +101,7 @@ func newBacklog(t *trace.Client) *Backlog {
 		kick: make(chan struct{}, 1), hurry: make(chan struct{}, 1), news: make(chan struct{}),
 		last: map[rfs.InodeID]uint64{}, lost: map[rfs.InodeID]struct{}{}, made: map[rfs.InodeID]*madeFile{},
 		vacated: map[spot]uint64{}, touched: map[rfs.InodeID]*metapb.Command{}, overwrites: map[rfs.InodeID]uint64{},
+		reports: map[rfs.InodeID]uint64{},
 	}
 }
 
@@ -114,6 +116,7 @@ func (q *Backlog) begin() {
 	clear(q.vacated)
 	clear(q.touched)
 	clear(q.overwrites)
+	clear(q.reports)
 	q.packed = 0
 }
 
@@ -150,6 +153,9 @@ func (q *Backlog) append(d deferred) {
 	}
 	if len(attr.Subjects(d.cmd)[0].Name) > 0 {
 		q.named = q.added
+	}
+	if files := d.cmd.GetClose().GetFiles(); d.done == nil && len(files) > 0 && files[0].GetCommit() != nil {
+		q.reports[d.on[2]] = q.added
 	}
 	for _, ino := range d.on {
 		if ino != 0 {
@@ -197,6 +203,13 @@ func (q *Backlog) Flush(ctx context.Context, inodes ...rfs.InodeID) error {
 		}
 	}
 	return nil
+}
+
+// FlushReport waits until the service has the commit of a file's close, if the program has not waited for that.
+func (q *Backlog) FlushReport(ctx context.Context, ino rfs.InodeID) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.awaitTold(ctx, q.reports[ino])
 }
 
 // awaitTold hurries the reports until the service has the changes up to a number. mu is held.
@@ -406,6 +419,9 @@ func (q *Backlog) answered(ops []deferred, rep *metapb.Response, err error) (ref
 			if q.last[ino] <= q.told {
 				delete(q.last, ino)
 			}
+		}
+		if q.reports[op.on[2]] <= q.told {
+			delete(q.reports, op.on[2])
 		}
 	}
 	if q.last[anyGroup] <= q.told {
