@@ -169,9 +169,10 @@ func (h *history) stayAway() {
 }
 
 // refusedChanges notes that a delegation for changes was refused. crowded says that a joint one may succeed. The
-// service refuses all while a listing waits for the holders, so the first refusals do not raise the back-off.
+// service refuses all while a listing waits for the holders, so a few refusals do not raise the back-off in a
+// directory that is known to be crowded.
 func (h *history) refusedChanges(crowded bool) {
-	if h.refusals++; !crowded || h.refusals > freeRefusals {
+	if h.refusals++; !crowded || !h.crowded || h.refusals > freeRefusals {
 		h.changes.Refused()
 	}
 	h.crowded = h.crowded || crowded
@@ -195,7 +196,9 @@ func (h *history) recalled(shared bool, j *joint, done int, watched bool) {
 		h.lost = true
 	case watched:
 		h.lastedJointly(done)
-	case j == nil && done < worthJoining && h.changes.IsFirst(): // as for a refusal: the other session came at once
+	case j == nil && 0 < done && done < worthJoining && h.changes.IsFirst():
+		// As for a refusal: the other session came at once. A delegation without any change proves nothing, and a joint
+		// one would move the directory's times.
 		h.changes.Refused()
 		h.crowded = true
 	default:
