@@ -205,9 +205,6 @@ func (fs *fileSystem) read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte, 
 		f.kept.notePages()
 		f.kept.habit.notePages(len(buf), f.direct)
 		fs.trials.read(&f.trial, len(buf))
-		if f.kept.mappable.Load() > 0 { // else fillPages does, when it has recorded the tail
-			fs.repeatBeforePages(c, f, in.Pid)
-		}
 		if err = fs.pages.upgrades.await(c, f, off, len(buf)); err == nil {
 			err = fs.pins.beforeFill(c, f.Inode(), off, len(buf))
 		}

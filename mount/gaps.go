@@ -19,6 +19,7 @@ import (
 //
 //	SETATTR, GETATTR, LINK, CREATE   the kernel drops all pages when it takes the size
 //	fallocate, a write, a copy       the mount raises the size and drops the page before it answers
+//	a GETATTR that may be ignored    likewise (repeat.go)
 //	LOOKUP                           the mount makes the kernel ignore the size (hideTail)
 
 // A gap is the rest of the last page while the kernel's size grows.
@@ -174,19 +175,25 @@ func (fs *fileSystem) mayMeetWriteBack(a *attr.Attr) *file {
 
 // guardAttr is called before the kernel gets the size in a, and its result before the answer.
 func (fs *fileSystem) guardAttr(ctx context.Context, a *attr.Attr) (finish func()) {
-	h := fs.mayMeetWriteBack(a)
-	g := fs.findGap(ctx, h, a.Size)
+	return fs.guardGap(ctx, fs.mayMeetWriteBack(a), a.Size, recallWait)
+}
+
+// guardGap is called before a reply or a store raises the kernel's size to end. The handle h may be nil. A store drops
+// no pages, so if the size has grown by then, finish waits for the drop, for at most limit.
+func (fs *fileSystem) guardGap(ctx context.Context, h *file, end int64, limit time.Duration) (finish func()) {
+	g := fs.findGap(ctx, h, end)
 	if g == nil {
 		return func() {}
 	}
-	f := h.kept
-	if !f.cleared.gap.CompareAndSwap(nil, g) {
-		return g.kernel.close
-	}
+	isFirst := h.kept.cleared.gap.CompareAndSwap(nil, g) // else the gap of another call stays
 	return func() {
-		// If raiseSize has given the kernel the size, the reply drops no pages.
-		if isOpen, closed := g.isOpen(), fs.pages.closeGap(f, g, lockedTries); !isOpen {
-			pause.Until(ctx, lockedDrop, closed)
+		switch {
+		case !g.isOpen():
+			pause.Until(ctx, limit, fs.pages.closeGap(h.kept, g, 0))
+		case isFirst:
+			fs.pages.closeGap(h.kept, g, lockedTries)
+		default:
+			g.kernel.close()
 		}
 	}
 }

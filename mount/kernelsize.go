@@ -44,15 +44,13 @@ const lockedTries = 8
 
 // A kernelSize queries and corrects the size and the permissions that the kernel has cached for a file.
 type kernelSize struct {
-	fs        *fileSystem
-	f         *file // nil if the size is left alone
-	own       *ownFile
-	access    func() [3]uint32 // the permissions that the kernel is to get; nil: it keeps its own
-	least     int64            // the size to which a smaller one is raised
-	staysLong bool             // a larger size is left alone
-	calls     sync.WaitGroup   // the calls that lower the size
-	setting   <-chan struct{}  // see setLocked
-	closed    atomic.Bool      // f may be closed, and its size out of date
+	fs      *fileSystem
+	f       *file // nil if the size is left alone
+	own     *ownFile
+	access  func() [3]uint32 // the permissions that the kernel is to get; nil: it keeps its own
+	calls   sync.WaitGroup   // the calls that lower the size
+	setting <-chan struct{}  // see setLocked
+	closed  atomic.Bool      // f may be closed, and its size out of date
 }
 
 // fetchPages reads bytes for the page cache, and lowers the kernel's file size if the file has shrunk. The result
@@ -130,8 +128,9 @@ func (k *kernelSize) lowerTo(ctx context.Context, end int64, wait time.Duration)
 // raiseTo raises a smaller size to end, and waits for that with at most so many tries. It uses no reply: the kernel
 // would clear the rest of the last page some time later, when a READ may have filled it and the size may have grown.
 //
-// A local truncation has to give the kernel its size itself, since that size ends the guard of its gap (gaps.go).
-func (k *kernelSize) raiseTo(ctx context.Context, end int64, tries int) {
+// Beside a mapping it then waits for the drop of the old last page, for at most limit. A local truncation has to give the
+// kernel its size itself, since that size ends the guard of its gap (gaps.go).
+func (k *kernelSize) raiseTo(ctx context.Context, end int64, tries int, limit time.Duration) {
 	isCutting := func() bool { return k.isAtMost(k.fs.sizes.lastCut(k.own.ino) - 1) }
 	size := func() int64 {
 		if isCutting() {
@@ -139,7 +138,9 @@ func (k *kernelSize) raiseTo(ctx context.Context, end int64, tries int) {
 		}
 		return k.f.Size()
 	}
-	end = min(end, k.f.Size())
+	if end = min(end, k.f.Size()); !writesCopies() && k.isAtMost(end-1) {
+		defer k.fs.guardGap(ctx, k.fs.mappableHandle(k.f.kept), end, limit)()
+	}
 	var stored chan struct{}
 	for try := 0; try < tries && ctx.Err() == nil && !pause.IsOver(stored) && k.isAtMost(end-1); try++ {
 		if stored == nil && !isCutting() {
@@ -196,7 +197,7 @@ func (k *kernelSize) stat() (st unix.Statx_t, err error) {
 	return st, err
 }
 
-// wanted returns the kernel's own attributes with k.access, and optionally with a size between k.least and the client's.
+// wanted returns the kernel's own attributes with k.access, and optionally with the client's size if that is lower.
 // It asks no server, since the kernel would ignore a slow answer on a busy file.
 func (k *kernelSize) wanted(withSize bool) (a fuse.Attr, differs bool) {
 	st, err := k.stat()
@@ -205,9 +206,7 @@ func (k *kernelSize) wanted(withSize bool) (a fuse.Attr, differs bool) {
 		access = k.access()
 	}
 	if withSize {
-		if size = min(max(size, uint64(k.least)), uint64(k.f.Size())); k.staysLong {
-			size = max(size, st.Size)
-		}
+		size = min(size, uint64(k.f.Size()))
 	}
 	return fuse.Attr{
 		Ino: st.Ino, Size: size, Blocks: st.Blocks, Blksize: st.Blksize,

@@ -159,8 +159,11 @@ func TestPagesEndWithTheLease(t *testing.T) {
 func TestCachedReadsOfAGrowingFile(t *testing.T) {
 	a, b := two(t)
 	line := bytes.Repeat([]byte("x"), 300)
-	for name, writers := range map[string][]string{"/same": {b}, "/both": {a, b}, "/page": {a, b}} {
-		path, fd := b+name, cachedFile(t, a+name, b+name, line)
+	for name, writers := range map[string][]string{"/same": {b}, "/both": {a, b}, "/page": {a, b}, "/rdwr": {a, b}} {
+		path, fd, access := b+name, cachedFile(t, a+name, b+name, line), unix.O_WRONLY
+		if name == "/rdwr" { // as fopen's "a+", which allows a mapping
+			access = unix.O_RDWR
+		}
 		if name == "/page" {
 			path = again(t, a, "cache=page") + name
 			fd = open(t, path, unix.O_RDONLY)
@@ -168,7 +171,7 @@ func TestCachedReadsOfAGrowingFile(t *testing.T) {
 		size := (1 + 100*len(writers)) * len(line)
 		var all sync.WaitGroup
 		for _, dir := range writers {
-			w := open(t, dir+name, unix.O_WRONLY|unix.O_APPEND)
+			w := open(t, dir+name, access|unix.O_APPEND)
 			all.Go(func() {
 				for range 100 {
 					if _, err := unix.Write(w, line); err != nil {

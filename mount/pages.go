@@ -90,9 +90,7 @@ func (fs *fileSystem) fillPages(c *call, f *file, writable bool, buf []byte, off
 	ps.add(ps.reads, f.Inode(), 1)
 	size, ended := f.Size(), fs.mayLease(c, f)
 	last := ps.tails.begin(f, off+int64(len(buf)))
-	if f.kept.mappable.Load() == 0 {
-		fs.repeatBeforePages(c, f, c.pid)
-	}
+	fs.raiseBeforePages(c, f)
 	span := pageSpan{f.Inode(), off, int64(len(buf))}
 	f.kept.cleared.noteRead(span)
 	bypassed := f.kept.mappable.Load() > 0 && f.kept.bypasses.meet(span)

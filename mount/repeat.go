@@ -15,7 +15,8 @@ import (
 // The kernel ignores the reply to a GETATTR if, since the request, pages were dropped, a write has returned or another
 // reply was applied. stat(2) still gives the new attributes. But the kernel checks the old permissions, lseek(2) gives
 // the old end, and a mapping gets SIGBUS beyond it. So when a reply has news and may be ignored, the mount first gives
-// them to the kernel in GETATTRs of its own (kernelsize.go), which ask no server, until it sees that one was applied.
+// them to the kernel (kernelsize.go): a larger size by a store, and the rest in GETATTRs of its own, which ask no server,
+// until it sees that one was applied.
 //
 // A reply can also be made while the kernel has no pages, and be applied after another thread has read some. So such a
 // READ gives the kernel the larger size first.
@@ -123,11 +124,11 @@ func (fs *fileSystem) repeatAttr(c *call, a *attr.Attr, end time.Time) {
 		return
 	}
 	defer k.close()
-	if withSize && f.kept.mappable.Load() == 0 { // a mapping needs the drop of all pages that follows a reply (gaps.go)
-		k.raiseTo(c, a.Size, lowerTries)
+	if k.access = access; withSize {
+		k.raiseTo(c, a.Size, lowerTries, recallWait)
 	}
-	k.access, k.least, k.staysLong = access, a.Size, !n.shorter
-	for try := 0; !k.isCurrent(withSize); try++ {
+	lowers := withSize && n.shorter
+	for try := 0; !k.isCurrent(lowers) || withSize && f.closing.Load(); try++ {
 		if c.Err() != nil || time.Now().After(end) || fs.buffering(a.Inode) != nil {
 			return
 		}
@@ -135,7 +136,7 @@ func (fs *fileSystem) repeatAttr(c *call, a *attr.Attr, end time.Time) {
 			fs.repeatAttr(c, a, end) // with another handle
 			return
 		}
-		if pause.Until(c, time.Until(end), k.getUnlocked(withSize)); !k.isCurrent(withSize) {
+		if pause.Until(c, time.Until(end), k.getUnlocked(lowers)); !k.isCurrent(lowers) {
 			pause.For(c, lowerWait(try/lockedTries))
 		}
 	}
@@ -153,27 +154,18 @@ func (s *sizes) takeUnread(ino rfs.InodeID, thread uint32) (size int64, ok bool)
 	return t.size, time.Since(t.told) < crowdTime && (t.pid != thread || time.Since(t.crowded) < crowdTime)
 }
 
-// repeatBeforePages is called before the answer to a READ of pages. Their drop would make the kernel ignore a pending
+// raiseBeforePages is called before the answer to a READ of pages. Their drop would make the kernel ignore a pending
 // reply, and their write-back could meet its size (gaps.go).
-func (fs *fileSystem) repeatBeforePages(c *call, f *file, thread uint32) {
+func (fs *fileSystem) raiseBeforePages(c *call, f *file) {
 	if !f.Shared() && f.kept.mappable.Load() == 0 || fs.buffering(f.Inode()) != nil {
 		return
 	}
-	size, ok := fs.sizes.takeUnread(f.Inode(), thread)
+	size, ok := fs.sizes.takeUnread(f.Inode(), c.pid)
 	if !ok {
 		return
 	}
-	k := fs.openKernelSize(c, f, f.Inode(), size)
-	if k == nil {
-		return
-	}
-	defer k.close()
-	if f.kept.mappable.Load() == 0 { // as in repeatAttr
-		k.raiseTo(c, size, lockedTries)
-		return
-	}
-	k.least, k.staysLong = size, true
-	for try := 0; try < lockedTries && !k.isCurrent(true); try++ {
-		pause.Until(c, lowerWait(try), k.getUnlocked(true)) // the call applies the size, and then waits for the READ's pages
+	if k := fs.openKernelSize(c, f, f.Inode(), size); k != nil {
+		defer k.close()
+		k.raiseTo(c, size, lockedTries, 0) // the READ may have locked the last page
 	}
 }
