@@ -175,25 +175,34 @@ func (fs *fileSystem) mayMeetWriteBack(a *attr.Attr) *file {
 
 // guardAttr is called before the kernel gets the size in a, and its result before the answer.
 func (fs *fileSystem) guardAttr(ctx context.Context, a *attr.Attr) (finish func()) {
-	return fs.guardGap(ctx, fs.mayMeetWriteBack(a), a.Size, recallWait)
-}
-
-// guardGap is called before a reply or a store raises the kernel's size to end. The handle h may be nil. A store drops
-// no pages, so if the size has grown by then, finish waits for the drop, for at most limit.
-func (fs *fileSystem) guardGap(ctx context.Context, h *file, end int64, limit time.Duration) (finish func()) {
-	g := fs.findGap(ctx, h, end)
-	if g == nil {
+	h := fs.mayMeetWriteBack(a)
+	if h == nil {
 		return func() {}
 	}
-	isFirst := h.kept.cleared.gap.CompareAndSwap(nil, g) // else the gap of another call stays
+	end := fs.guardGap(ctx, h, a.Size)
 	return func() {
-		switch {
-		case !g.isOpen():
-			pause.Until(ctx, limit, fs.pages.closeGap(h.kept, g, 0))
-		case isFirst:
-			fs.pages.closeGap(h.kept, g, lockedTries)
-		default:
-			g.kernel.close()
-		}
+		end()
+		fs.awaitGap(ctx, h.kept)
+	}
+}
+
+// guardGap is called before a reply or a store raises the kernel's size, and its result afterwards. h may be nil.
+func (fs *fileSystem) guardGap(ctx context.Context, h *file, size int64) (end func()) {
+	switch g := fs.findGap(ctx, h, size); {
+	case g == nil:
+		return func() {}
+	case h.kept.cleared.gap.CompareAndSwap(nil, g):
+		return func() { fs.pages.closeGap(h.kept, g, lockedTries) }
+	default: // another call guards it
+		return g.kernel.close
+	}
+}
+
+// awaitGap drops the page of any call's gap if the kernel has the larger size already, since the reply then drops no
+// pages. The caller's request must not have locked a page.
+func (fs *fileSystem) awaitGap(ctx context.Context, f *keptFile) {
+	if g := f.cleared.gap.Load(); g != nil && !g.isOpen() {
+		fs.sizes.noteDrop(g.ino)
+		pause.Until(ctx, recallWait, fs.pages.startDropOf(g.pageSpan))
 	}
 }

@@ -42,6 +42,9 @@ func lowerWait(try int) time.Duration { return firstLowerWait << min(try, 9) }
 // lockedTries ends the attempts after 50 ms, if they need the inode's lock and no local truncation has it.
 const lockedTries = 8
 
+// crowdTries ends them after crowdTime.
+const crowdTries = 18
+
 // A kernelSize queries and corrects the size and the permissions that the kernel has cached for a file.
 type kernelSize struct {
 	fs      *fileSystem
@@ -125,12 +128,12 @@ func (k *kernelSize) lowerTo(ctx context.Context, end int64, wait time.Duration)
 	return pause.For(ctx, wait) && k.isAtMost(end)
 }
 
-// raiseTo raises a smaller size to end, and waits for that with at most so many tries. It uses no reply: the kernel
+// raiseTo raises a smaller size to end, and reports whether so many tries were enough. It uses no reply: the kernel
 // would clear the rest of the last page some time later, when a READ may have filled it and the size may have grown.
 //
-// Beside a mapping it then waits for the drop of the old last page, for at most limit. A local truncation has to give the
-// kernel its size itself, since that size ends the guard of its gap (gaps.go).
-func (k *kernelSize) raiseTo(ctx context.Context, end int64, tries int, limit time.Duration) {
+// A local truncation has to give the kernel its size itself, since that size ends the guard of its gap (gaps.go).
+func (k *kernelSize) raiseTo(ctx context.Context, end int64, tries int) bool {
+	isLow := func() bool { return k.isAtMost(min(end, k.f.Size()) - 1) }
 	isCutting := func() bool { return k.isAtMost(k.fs.sizes.lastCut(k.own.ino) - 1) }
 	size := func() int64 {
 		if isCutting() {
@@ -138,21 +141,28 @@ func (k *kernelSize) raiseTo(ctx context.Context, end int64, tries int, limit ti
 		}
 		return k.f.Size()
 	}
-	if end = min(end, k.f.Size()); !writesCopies() && k.isAtMost(end-1) {
-		defer k.fs.guardGap(ctx, k.fs.mappableHandle(k.f.kept), end, limit)()
+	if !writesCopies() && isLow() {
+		defer k.fs.guardGap(ctx, k.fs.mappableHandle(k.f.kept), end)()
 	}
 	var stored chan struct{}
-	for try := 0; try < tries && ctx.Err() == nil && !pause.IsOver(stored) && k.isAtMost(end-1); try++ {
-		if stored == nil && !isCutting() {
-			k.fs.sizes.noteEnd(k.own.ino, end)
-			stored = make(chan struct{})
+	for try := 0; isLow(); try++ {
+		switch {
+		case try == tries || ctx.Err() != nil:
+			return false
+		case pause.IsOver(stored): // a truncation has kept it from storing
+			stored = nil
+		case stored == nil && !isCutting():
+			to, done := min(end, k.f.Size()), make(chan struct{})
+			k.fs.sizes.noteEnd(k.own.ino, to)
 			k.calls.Go(func() { // this raises the size at once, and then waits for the last page
-				defer close(stored)
-				k.fs.storeSize(k.own.ino, end, size)
+				defer close(done)
+				k.fs.storeSize(k.own.ino, to, size)
 			})
+			stored = done
 		}
 		pause.Until(ctx, lowerWait(try), stored)
 	}
+	return true
 }
 
 // mayBlockWrite reports whether a SETATTR is waiting for the inode's lock, whose holder may in turn wait for the READ.

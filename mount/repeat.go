@@ -124,8 +124,9 @@ func (fs *fileSystem) repeatAttr(c *call, a *attr.Attr, end time.Time) {
 		return
 	}
 	defer k.close()
-	if k.access = access; withSize {
-		k.raiseTo(c, a.Size, lowerTries, recallWait)
+	hasSize := withSize && k.raiseTo(c, a.Size, crowdTries)
+	if k.access = access; hasSize {
+		fs.awaitGap(c, f.kept)
 	}
 	lowers := withSize && n.shorter
 	for try := 0; !k.isCurrent(lowers) || withSize && f.closing.Load(); try++ {
@@ -140,7 +141,7 @@ func (fs *fileSystem) repeatAttr(c *call, a *attr.Attr, end time.Time) {
 			pause.For(c, lowerWait(try/lockedTries))
 		}
 	}
-	fs.sizes.endRepeat(a, n, withSize)
+	fs.sizes.endRepeat(a, n, hasSize)
 }
 
 // takeUnread notes a READ of pages. It returns a larger size that another thread may still be about to apply.
@@ -166,6 +167,6 @@ func (fs *fileSystem) raiseBeforePages(c *call, f *file) {
 	}
 	if k := fs.openKernelSize(c, f, f.Inode(), size); k != nil {
 		defer k.close()
-		k.raiseTo(c, size, lockedTries, 0) // the READ may have locked the last page
+		k.raiseTo(c, size, lockedTries)
 	}
 }

@@ -159,8 +159,18 @@ func (s *sizes) tell(a *attr.Attr, pid uint32) (unsure bool) {
 		t.least = a.Size
 	}
 	t.told = now
-	t.size, t.access, t.lastShrink = a.Size, accessOf(a), max(t.lastShrink, a.Shrunk)
+	t.size, t.access = a.Size, accessOf(a)
+	t.noteShrink(a)
 	return t.unsure && !shorter && a.Size > 0 && time.Since(t.crowded) < crowdTime
+}
+
+// noteShrink notes the last truncation that a reply names. If a later one has gone below lastCut, a low size in the kernel
+// no longer shows a pending reply. Shrunk alone does not tell, since other files' truncations can raise it.
+func (t *toldFile) noteShrink(a *attr.Attr) {
+	if a.Shrunk > t.lastShrink && a.Size < t.cut {
+		t.cut = 0
+	}
+	t.lastShrink = max(t.lastShrink, a.Shrunk)
 }
 
 // lowest returns the lowest size that the kernel may have, or may be about to apply. It clears the rest of that page
@@ -184,7 +194,8 @@ func (s *sizes) noteAccess(a *attr.Attr) {
 	if a.IsRegular() {
 		t := s.of(a.Inode)
 		defer t.mu.Unlock()
-		t.access, t.lastShrink = accessOf(a), max(t.lastShrink, a.Shrunk)
+		t.access = accessOf(a)
+		t.noteShrink(a)
 		t.news.asked, t.news.newest = time.Now(), t.access
 		t.extended = max(t.extended, a.Size)
 	}

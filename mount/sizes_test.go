@@ -159,6 +159,20 @@ func TestNoStoreUndoesATruncation(t *testing.T) {
 	}
 }
 
+// A store would else wait for a size that the kernel never gets.
+func TestALaterShrinkEndsTheWaitForALocalTruncation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := new(sizes)
+		s.noteAccess(&attr.Attr{Inode: 2, Mode: unix.S_IFREG, Size: 8000, Shrunk: 5})
+		s.beginTruncate(2, 8000)(true)
+		for shrunk, want := range []int64{8000, 0} { // a reply from before the truncation, and one from after another
+			if s.tell(&attr.Attr{Inode: 2, Mode: unix.S_IFREG, Size: 100, Shrunk: uint64(5 + shrunk)}, 1); s.lastCut(2) != want {
+				t.Errorf("reply %d: a store waits for the size %d, not %d", shrunk, s.lastCut(2), want)
+			}
+		}
+	})
+}
+
 // An open finds the new size at the client, while the kernel may still have the old one.
 func TestAnOpenDoesNotLowerTheKernelsSize(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
