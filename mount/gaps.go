@@ -40,7 +40,7 @@ func (fs *fileSystem) findGap(ctx context.Context, f *file, end int64) *gap {
 		return nil
 	}
 	ino := f.Inode()
-	k := fs.openKernelSize(ctx, nil, ino, f.Size())
+	k := fs.openKernelSize(ctx, f, ino, f.Size())
 	if k == nil {
 		return nil
 	}
@@ -110,48 +110,49 @@ func (fs *fileSystem) guardChange(ctx context.Context, a *attr.Attr) {
 	fs.dropLastPages(ctx, f, a.Size, lockedDrop)
 }
 
-// pageLocks says which pages the kernel has locked until a call is answered.
-type pageLocks struct {
-	from int64         // the pages from here on count as locked, so that no mapping can reach them
-	wait time.Duration // how long to wait for the drop of another page
-}
+// noPageLocks is the result of lockedFrom for a call that locks no page.
+const noPageLocks = math.MaxInt64
 
-var noPageLocks = pageLocks{math.MaxInt64, recallWait}
-
-// pageLocks guesses for a buffered write, which locks only pages that are not cached. The guard of a locked page takes
-// lockedDrop, so only a file that a mapping changes risks that.
-func (f *file) pageLocks(in *fuse.WriteIn) pageLocks {
-	switch {
-	case !f.isBuffered(in):
-		return noPageLocks
-	case f.kept.stored.Load() && !f.kept.last.isEmpty():
-		return pageLocks{math.MaxInt64, lockedDrop}
+// lockedFrom returns the offset from which the kernel may have locked pages until a WRITE is answered.
+func (f *file) lockedFrom(in *fuse.WriteIn) int64 {
+	if f.isBuffered(in) {
+		return pageStart(int64(in.Offset))
 	}
-	return pageLocks{pageStart(int64(in.Offset)), lockedDrop}
+	return noPageLocks
 }
 
 // guardExtension is called before the answer to a call that has made the file at least end bytes long.
-func (fs *fileSystem) guardExtension(ctx context.Context, f *file, end int64, locked pageLocks) {
+func (fs *fileSystem) guardExtension(ctx context.Context, f *file, end, lockedFrom int64) {
 	if f.kept.mappable.Load() == 0 || f.Size() < end {
 		return
 	}
-	if g := fs.findGap(ctx, f, end); g != nil && g.off > locked.from {
+	g := fs.findGap(ctx, f, end)
+	if g == nil {
+		return
+	}
+	f.kept.cleared.gap.Store(g)
+	g.kernel.raiseTo(ctx, end, crowdTries) // if that fails, the answer raises the size
+	// A buffered write locks only pages that are not cached, and no mapping can reach those. The wait for a locked page
+	// takes its whole time, so only a file that a mapping changes risks that.
+	switch {
+	case g.off < lockedFrom:
+		pause.Until(ctx, recallWait, fs.pages.closeGap(f.kept, g, lowerTries))
+	case f.kept.stored.Load() && !f.kept.last.isEmpty():
+		pause.Until(ctx, lockedDrop, fs.pages.closeGap(f.kept, g, lowerTries))
+	default: // no other client's bytes are at risk, and a gap that outlasts the call would hide the program's zeros
+		f.kept.cleared.gap.CompareAndSwap(g, nil)
 		g.kernel.close()
-	} else if g != nil {
-		f.kept.cleared.gap.Store(g)
-		go fs.storeSize(g.ino, end, f.Size) // this waits for the last page, which a buffered write may have locked
-		pause.Until(ctx, locked.wait, fs.pages.closeGap(f.kept, g, lockedTries))
 	}
 }
 
 // guardWrite is guardExtension for the calls whose answer clears nothing, so that only a write-back can.
-func (fs *fileSystem) guardWrite(ctx context.Context, f *file, off int64, n int, locked pageLocks) {
+func (fs *fileSystem) guardWrite(ctx context.Context, f *file, off int64, n int, lockedFrom int64) {
 	if n == 0 {
 		return
 	}
 	end := off + int64(n)
 	if fs.sizes.noteEnd(f.Inode(), end); f.kept.mayBeDirty() && fs.mayGrowInWriteBack(f.Inode(), end) {
-		fs.guardExtension(ctx, f, end, locked)
+		fs.guardExtension(ctx, f, end, lockedFrom)
 	}
 }
 
@@ -165,7 +166,7 @@ func (fs *fileSystem) mayMeetWriteBack(a *attr.Attr) *file {
 	if !a.IsRegular() || !fs.mayGrowInWriteBack(a.Inode, a.Size) {
 		return nil
 	}
-	if f := fs.kept.find(a.Inode); f != nil && f.mayBeDirty() && f.cleared.gap.Load() == nil {
+	if f := fs.kept.find(a.Inode); f != nil && f.mayBeDirty() {
 		if h := fs.mappableHandle(f); fs.mayHaveGap(h) {
 			return h
 		}
@@ -186,13 +187,21 @@ func (fs *fileSystem) guardAttr(ctx context.Context, a *attr.Attr) (finish func(
 	}
 }
 
-// guardGap is called before a reply or a store raises the kernel's size, and its result afterwards. h may be nil.
+// guardStore is guardGap for a store, which clears nothing, so that only a write-back can.
+func (fs *fileSystem) guardStore(ctx context.Context, k *kernelSize, size int64) (end func()) {
+	if writesCopies() || !k.isAtMost(size-1) {
+		return func() {}
+	}
+	return fs.guardGap(ctx, fs.mappableHandle(k.f.kept), size)
+}
+
+// guardGap is called before the kernel's size is raised, and its result afterwards. h may be nil.
 func (fs *fileSystem) guardGap(ctx context.Context, h *file, size int64) (end func()) {
 	switch g := fs.findGap(ctx, h, size); {
 	case g == nil:
 		return func() {}
 	case h.kept.cleared.gap.CompareAndSwap(nil, g):
-		return func() { fs.pages.closeGap(h.kept, g, lockedTries) }
+		return func() { fs.pages.closeGap(h.kept, g, crowdTries) }
 	default: // another call guards it
 		return g.kernel.close
 	}

@@ -141,9 +141,6 @@ func (k *kernelSize) raiseTo(ctx context.Context, end int64, tries int) bool {
 		}
 		return k.f.Size()
 	}
-	if !writesCopies() && isLow() {
-		defer k.fs.guardGap(ctx, k.fs.mappableHandle(k.f.kept), end)()
-	}
 	var stored chan struct{}
 	for try := 0; isLow(); try++ {
 		switch {

@@ -124,8 +124,12 @@ func (fs *fileSystem) repeatAttr(c *call, a *attr.Attr, end time.Time) {
 		return
 	}
 	defer k.close()
-	hasSize := withSize && k.raiseTo(c, a.Size, crowdTries)
-	if k.access = access; hasSize {
+	k.access = access
+	hasSize := false
+	if withSize {
+		endGuard := fs.guardStore(c, k, a.Size)
+		hasSize = k.raiseTo(c, a.Size, crowdTries)
+		endGuard()
 		fs.awaitGap(c, f.kept)
 	}
 	lowers := withSize && n.shorter
@@ -167,6 +171,7 @@ func (fs *fileSystem) raiseBeforePages(c *call, f *file) {
 	}
 	if k := fs.openKernelSize(c, f, f.Inode(), size); k != nil {
 		defer k.close()
+		defer fs.guardStore(c, k, size)()
 		k.raiseTo(c, size, lockedTries)
 	}
 }
