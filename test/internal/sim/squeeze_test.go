@@ -3,6 +3,8 @@ package sim
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -37,9 +39,24 @@ func (s *story) cutPowerAtSync(n int64) {
 	s.powerCut()
 }
 
+// packs returns the files with a number below n that lie in packs, by pack.
+func (a actor) packs(n int) map[rfs.InodeID][]int {
+	packs := map[rfs.InodeID][]int{}
+	for i := range n {
+		x, err := a.m.meta.(*session.Client).Lookup(a.s.ctx, a.s.dir, fmt.Sprint(i))
+		if !errors.Is(err, rfs.ErrNotFound) {
+			a.s.must(err)
+		}
+		if x.Place.Pack != 0 {
+			packs[x.Place.Pack] = append(packs[x.Place.Pack], i)
+		}
+	}
+	return packs
+}
+
 func tellOfAFullCluster(t *testing.T, cutAt int64) {
 	tellSeed(t, 1, placement.Newest, func(s *story) {
-		const files, size = 240, 2000
+		const files, size = 480, 1800
 		a := s.actor("a")
 		used := func() int64 {
 			time.Sleep(4 * time.Second)
@@ -64,20 +81,37 @@ func tellOfAFullCluster(t *testing.T, cutAt int64) {
 		if _ = f.Close(s.ctx); !errors.Is(err, rfs.ErrNoSpace) {
 			s.Fatal(err)
 		}
-		full := used()
-		for i := 0; i < files; i += 3 {
-			_, err := a.Unlink(s.ctx, s.dir, fmt.Sprint(i))
-			s.must(err)
+		full, before, removed := used(), a.packs(files), map[int]bool{}
+		packs := len(before)
+		// Timing decides which files share a pack. The removal of any other file would free space without a merge.
+		maps.DeleteFunc(before, func(_ rfs.InodeID, in []int) bool { return len(in) < 7 })
+		var data int64
+		for _, pack := range slices.Sorted(maps.Keys(before)) {
+			for _, i := range before[pack][:3] { // the pack stays over half full
+				_, err := a.Unlink(s.ctx, s.dir, fmt.Sprint(i))
+				s.must(err)
+				removed[i], data = true, data+int64(size+i)
+			}
 		}
 		if cutAt > 0 {
 			s.cutPowerAtSync(cutAt)
 			time.Sleep(packRest + 10*time.Second)
 		}
-		if freed := full - used(); freed < files/3*size*3/2 { // so parity is freed, too
-			s.Errorf("%d bytes are freed", freed)
+		// A rewrite of each pack alone would keep its parity, and free less than this.
+		if freed := full - used(); freed < data*3/2 || len(removed) < files/5 {
+			s.Errorf("%d bytes are freed for %d in %d files", freed, data, len(removed))
+		}
+		after := a.packs(files)
+		if len(after) >= packs {
+			s.Errorf("%d packs have become %d", packs, len(after))
+		}
+		for pack, in := range after {
+			if before[pack] != nil {
+				s.Errorf("files %v are still in their old pack", in)
+			}
 		}
 		for b, i := s.actor("b"), 0; i < files; i++ {
-			if i%3 != 0 {
+			if !removed[i] {
 				b.expect(fmt.Sprint(i), letters(size+i))
 			}
 		}
