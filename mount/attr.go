@@ -169,6 +169,9 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 			ignored = true
 			fs.pages.drop(in.NodeId, -1, 0) // only the attributes
 		}
+		if fs.sizes.isHeld(&a) {
+			fs.voidReplies(a.Inode)
+		}
 		if ignored || unsure && handle {
 			_ = fs.raiseSize(c, &a) // if the file cannot be opened, a read will report it
 		}
@@ -215,7 +218,7 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *f
 	}
 	out.SetTimeout(fs.attrTimeout(&a))
 	if set.Size == nil {
-		if fs.keepSize(c, &a) {
+		if fs.holdSize(c, &a) {
 			out.SetTimeout(0)
 		}
 		fs.guardChange(c, &a)

@@ -97,6 +97,7 @@
 //	cleared.go gaps.go               bytes beyond that size, which a write-back clears
 //	kernelsize.go shrinks.go         the kernel's file size when a file shrinks
 //	lockedsize.go                    both, beside writes through the page cache
+//	heldsize.go                      that size in the replies that the kernel never ignores
 //	repeat.go                        sizes and permissions in replies that the kernel ignores
 //	pins.go retrieve.go              mapped pages that are the buffer of a direct read (internal/pinned)
 //	ownfiles.go ownrequests.go       files that the mount opens through its own mount point

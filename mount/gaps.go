@@ -195,6 +195,13 @@ func (fs *fileSystem) guardStore(ctx context.Context, k *kernelSize, size int64)
 	return fs.guardGap(ctx, fs.mappableHandle(k.f.kept), size)
 }
 
+// raiseGuarded is raiseTo for a request that has locked no page. It returns when the gap is gone.
+func (fs *fileSystem) raiseGuarded(ctx context.Context, k *kernelSize, size int64) bool {
+	defer fs.awaitGap(ctx, k.f.kept)
+	defer fs.guardStore(ctx, k, size)()
+	return k.raiseTo(ctx, size, crowdTries)
+}
+
 // guardGap is called before the kernel's size is raised, and its result afterwards. h may be nil.
 func (fs *fileSystem) guardGap(ctx context.Context, h *file, size int64) (end func()) {
 	switch g := fs.findGap(ctx, h, size); {

@@ -51,7 +51,7 @@ type kernelSize struct {
 	f       *file // nil if the size is left alone
 	own     *ownFile
 	access  func() [3]uint32 // the permissions that the kernel is to get; nil: it keeps its own
-	calls   sync.WaitGroup   // the calls that lower the size
+	calls   sync.WaitGroup   // the background calls, which need own to be open
 	setting <-chan struct{}  // see setLocked
 	closed  atomic.Bool      // f may be closed, and its size out of date
 }

@@ -52,7 +52,7 @@ func (fs *fileSystem) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string,
 	if err != nil {
 		return c.pathStatus(err)
 	}
-	isOld := fs.keepSize(c, &a)
+	isOld := fs.holdSize(c, &a)
 	fs.guardAttr(c, &a)() // the kernel never ignores this reply
 	if fs.fillEntry(out, in.NodeId, name, &a, 0); isOld {
 		out.SetAttrTimeout(0)

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"rfs/internal/base/testseed"
 	"rfs/mount/mounttest"
 )
 
@@ -124,6 +125,34 @@ func TestCachedReadsFollowChanges(t *testing.T) {
 			from := max(size-20_000, 0)
 			if got := readInSteps(t, fd, from, 1<<20, 100); !bytes.Equal(got, data[from:]) {
 				t.Fatalf("%s: a file of %d bytes reads as %d, or has wrong ones", name, size, from+len(got))
+			}
+		}
+	}
+}
+
+// A mapping reaches only as far as the kernel's size. The replies to chmod and link must not put an older one back.
+func TestTheKernelKeepsTheSizeThatStatGave(t *testing.T) {
+	a, b := two(t)
+	for name, change := range map[string]func(fd int, path string, round int) error{
+		"/chmod": func(fd int, _ string, _ int) error { return unix.Fchmod(fd, 0o644) },
+		"/link":  func(_ int, path string, round int) error { return unix.Link(path, fmt.Sprint(path, round)) },
+	} {
+		path, fd := b+name, cachedFile(t, a+name, b+name, make([]byte, 300))
+		w := open(t, a+name, unix.O_WRONLY|unix.O_APPEND)
+		for round := range testseed.Steps(100, 3000) {
+			_, err := unix.Write(w, make([]byte, 4096))
+			check(t, err)
+			changed := make(chan error, 1)
+			go func() { changed <- change(fd, path, round) }()
+			for range round % 16 { // requests that shift the stat against the change
+				check(t, unix.Statx(unix.AT_FDCWD, b, unix.AT_STATX_FORCE_SYNC, 0, new(unix.Statx_t)))
+			}
+			var seen, kernel unix.Statx_t
+			check(t, unix.Statx(unix.AT_FDCWD, path, 0, unix.STATX_SIZE, &seen))
+			check(t, <-changed)
+			check(t, unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_SIZE, &kernel))
+			if kernel.Size < seen.Size {
+				t.Fatalf("%s, round %d: stat gave %d bytes, and the kernel has %d", name, round, seen.Size, kernel.Size)
 			}
 		}
 	}

@@ -125,13 +125,7 @@ func (fs *fileSystem) repeatAttr(c *call, a *attr.Attr, end time.Time) {
 	}
 	defer k.close()
 	k.access = access
-	hasSize := false
-	if withSize {
-		endGuard := fs.guardStore(c, k, a.Size)
-		hasSize = k.raiseTo(c, a.Size, crowdTries)
-		endGuard()
-		fs.awaitGap(c, f.kept)
-	}
+	hasSize := withSize && fs.raiseGuarded(c, k, a.Size)
 	lowers := withSize && n.shorter
 	for try := 0; !k.isCurrent(lowers) || withSize && f.closing.Load(); try++ {
 		if c.Err() != nil || time.Now().After(end) || fs.buffering(a.Inode) != nil {

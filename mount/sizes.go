@@ -32,7 +32,8 @@ type toldSize struct {
 	toldFile
 	other toldFile
 
-	storing     sync.RWMutex // held shared by storeLast, and exclusively to increment truncations
+	storing     sync.RWMutex // held shared by storeLast, and exclusively to keep it away
+	holds       atomic.Int32 // see heldsize.go
 	truncations atomic.Int32 // truncations on this node that are under way
 }
 

@@ -1,12 +1,9 @@
 package mount
 
 import (
-	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
-
-	"golang.org/x/sys/unix"
 
 	"rfs"
 	"rfs/raftmeta/attr"
@@ -21,7 +18,7 @@ import (
 //	a write on this node makes it longer      until its pages are dropped
 //
 // A GETATTR with a larger size drops such a page first. The kernel is made to ignore the size in any other answer,
-// or gets its own size back.
+// or gets its own size back (heldsize.go).
 type tails struct {
 	count atomic.Int32 // total number of offsets in ends
 	mu    sync.Mutex
@@ -100,45 +97,19 @@ func (fs *fileSystem) dropTail(a *attr.Attr) bool {
 	return ok
 }
 
-// hideTail makes the kernel ignore the size in a pending reply if it would expose padding, endanger a write, or meet a
-// write-back (gaps.go). It reports whether it did. Unlike dropTail it does not wait, so it is safe while the kernel
-// holds locks.
+// hideTail makes the kernel ignore the size in a pending reply if it would expose padding, endanger a write, meet a
+// write-back (gaps.go), or be undone (heldsize.go). It reports whether it did. Unlike dropTail it does not wait, so it is
+// safe while the kernel holds locks.
 func (fs *fileSystem) hideTail(a *attr.Attr) (ignored bool) {
-	if _, ok := fs.uncovers(a); fs.endangersWrite(a) || ok || fs.mayMeetWriteBack(a) != nil {
-		fs.pages.drop(uint64(a.Inode), -1, 0) // only the attributes
-		fs.sizes.noteDrop(a.Inode)
+	if _, ok := fs.uncovers(a); fs.endangersWrite(a) || ok || fs.mayMeetWriteBack(a) != nil || fs.sizes.isHeld(a) {
+		fs.voidReplies(a.Inode)
 		return true
 	}
 	return false
 }
 
-// keepSize is hideTail for the replies that the kernel always applies, those to a SETATTR or LINK. It puts the kernel's
-// own size into a, unless the file is shorter, and holds off a larger one until the kernel has the reply. It reports
-// whether it did. The kernel must then not cache a.
-func (fs *fileSystem) keepSize(ctx context.Context, a *attr.Attr) bool {
-	kept := fs.kept.find(a.Inode)
-	if kept == nil || kept.cached.Load() == 0 || !kept.filled.Load() {
-		return false
-	}
-	f, ok := fs.files.find(func(h *file) bool { return h.kept == kept })
-	if !ok || !f.Shared() {
-		return false
-	}
-	k := fs.openKernelSize(ctx, f, a.Inode, a.Size)
-	if k == nil {
-		return false
-	}
-	defer k.close()
-	storing, ctime := &fs.sizes.entry(a.Inode).storing, a.Ctime
-	storing.Lock()
-	st, err := k.stat()
-	k.calls.Go(func() {
-		defer storing.Unlock()
-		k.awaitApplied(func(st *unix.Statx_t) bool { return st.Ctime.Sec*1e9+int64(st.Ctime.Nsec) >= ctime })
-	})
-	if err == nil {
-		a.Size = min(int64(st.Size), max(a.Size, f.Size()))
-		a.Holes = min(a.Holes, a.Size)
-	}
-	return err == nil
+// voidReplies makes the kernel ignore the attributes in the pending replies about a file.
+func (fs *fileSystem) voidReplies(ino rfs.InodeID) {
+	fs.pages.drop(uint64(ino), -1, 0) // no pages
+	fs.sizes.noteDrop(ino)
 }
