@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 )
 
 // moose is a MooseFS with three chunk servers and three copies of each file, of which any two may be lost. MooseFS
@@ -19,6 +20,7 @@ type moose struct {
 	servers []*exec.Cmd // the master first
 	clients []*exec.Cmd
 	points  []string
+	polling time.Duration // measured after each Mount, since the clients poll, too
 }
 
 const (
@@ -124,8 +126,12 @@ func (m *moose) Mount(ctx context.Context, clients int) ([]string, error) {
 		}
 		m.points = append(m.points, point)
 	}
-	return m.points, nil
+	_, cpu, err := nextInterval(ctx, m)
+	m.polling = cpu
+	return m.points, err
 }
+
+func (m *moose) pollingCPU() time.Duration { return m.polling }
 
 func (m *moose) Unmount() (err error) {
 	for _, p := range m.points {

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/internal/base/pause"
 )
 
 // A System is a file system under test, with its store.
@@ -95,24 +94,6 @@ func Remount(ctx context.Context, s System, clients int) (dirs []string, _ error
 
 // FoldAfter is the time after a write within which rfs begins to fold its overlays.
 const FoldAfter = 6 * time.Second
-
-// WaitIdle waits until a system has finished the last job's background work, and returns its usage at that point. It
-// waits for at least background, so that this work has begun, and then until the system is nearly idle, for up to 30 s
-// in all.
-func WaitIdle(ctx context.Context, s interface{ Usage() (Usage, error) }, background time.Duration) (Usage, error) {
-	const interval, idleCPU, timeout = 250 * time.Millisecond, 25 * time.Millisecond, 30 * time.Second
-	last, err := s.Usage()
-	began := time.Now()
-	for idle := false; err == nil && !(idle && time.Since(began) > background) && time.Since(began) < timeout; {
-		if !pause.For(ctx, interval) {
-			return last, context.Cause(ctx)
-		}
-		var now Usage
-		now, err = s.Usage()
-		idle, last = now.CPU-last.CPU < idleCPU, now
-	}
-	return last, err
-}
 
 // Bare is a System that is a plain directory on an existing file system.
 type Bare struct{ Dir string }
