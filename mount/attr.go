@@ -171,6 +171,7 @@ func (fs *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *f
 		}
 		if fs.sizes.isHeld(&a) {
 			fs.voidReplies(a.Inode)
+			unsure = a.Size > 0
 		}
 		if ignored || unsure && handle {
 			_ = fs.raiseSize(c, &a) // if the file cannot be opened, a read will report it

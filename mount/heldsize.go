@@ -11,11 +11,11 @@ import (
 
 // The kernel applies the reply to a SETATTR or LINK whatever has come in between. A larger size in it would expose the
 // padding of the last page (tails.go). A smaller one would undo what a concurrent stat(2) has reported, and cut mappings.
-// So beside cached reads of a shared file, such a reply has the kernel's own size. The mount holds that size until the
+// So while a shared file is open for reading, such a reply has the kernel's own size. The mount holds that size until the
 // kernel has applied the reply: stores wait, and the kernel ignores all other replies.
 //
-// FUSE does not report when that is. So the reply's atime differs from the kernel's, by 1 ns if need be. Programs do not
-// get that time, since the kernel may not cache the reply.
+// FUSE does not report when that is. So the reply's atime differs from the kernel's, by 1 ns if need be. The kernel
+// may not cache the reply, so only statx(2) with AT_STATX_DONT_SYNC shows that time.
 
 // isHeld reports whether the kernel must ignore a reply with a.
 func (s *sizes) isHeld(a *attr.Attr) bool {
@@ -36,7 +36,7 @@ func (s *sizes) lastTold(ino rfs.InodeID) int64 {
 // not cache a.
 func (fs *fileSystem) holdSize(ctx context.Context, a *attr.Attr) bool {
 	kept := fs.kept.find(a.Inode)
-	if kept == nil || kept.cached.Load() == 0 || !kept.filled.Load() {
+	if kept == nil || kept.readable.Load() == 0 {
 		return false
 	}
 	f, ok := fs.files.find(func(h *file) bool { return h.kept == kept })
@@ -66,7 +66,8 @@ func (fs *fileSystem) holdSize(ctx context.Context, a *attr.Attr) bool {
 	k.calls.Go(func() {
 		defer t.holds.Add(-1)
 		defer t.storing.Unlock()
-		k.awaitApplied(func(now *unix.Statx_t) bool { return now.Atime != st.Atime })
+		// The next SETATTR or LINK may have put the atime back already, but brings a new ctime.
+		k.awaitApplied(func(now *unix.Statx_t) bool { return now.Atime != st.Atime || now.Ctime != st.Ctime })
 	})
 	return err == nil
 }

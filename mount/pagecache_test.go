@@ -2,10 +2,13 @@ package mount_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -133,28 +136,40 @@ func TestCachedReadsFollowChanges(t *testing.T) {
 // A mapping reaches only as far as the kernel's size. The replies to chmod and link must not put an older one back.
 func TestTheKernelKeepsTheSizeThatStatGave(t *testing.T) {
 	a, b := two(t)
-	for name, change := range map[string]func(fd int, path string, round int) error{
-		"/chmod": func(fd int, _ string, _ int) error { return unix.Fchmod(fd, 0o644) },
-		"/link":  func(_ int, path string, round int) error { return unix.Link(path, fmt.Sprint(path, round)) },
-	} {
-		path, fd := b+name, cachedFile(t, a+name, b+name, make([]byte, 300))
-		w := open(t, a+name, unix.O_WRONLY|unix.O_APPEND)
-		for round := range testseed.Steps(100, 3000) {
-			_, err := unix.Write(w, make([]byte, 4096))
-			check(t, err)
-			changed := make(chan error, 1)
-			go func() { changed <- change(fd, path, round) }()
-			for range round % 16 { // requests that shift the stat against the change
-				check(t, unix.Statx(unix.AT_FDCWD, b, unix.AT_STATX_FORCE_SYNC, 0, new(unix.Statx_t)))
-			}
+	for _, name := range []string{"/chmod", "/link", "/chmod-unread", "/link-unread"} {
+		path, line, fd := b+name, make([]byte, 300), 0
+		if strings.HasSuffix(name, "unread") {
+			create(t, a+name, line...)
+			fd = open(t, path, unix.O_RDONLY)
+		} else {
+			fd = cachedFile(t, a+name, path, line)
+		}
+		w, links := open(t, a+name, unix.O_WRONLY|unix.O_APPEND), 0
+		change := func() error { return unix.Fchmod(fd, 0o644) }
+		if strings.HasPrefix(name, "/link") {
+			change = func() error { links++; return unix.Link(path, fmt.Sprint(path, links)) }
+		}
+		var all sync.WaitGroup
+		var done atomic.Bool
+		for _, call := range []func() error{change, func() error { _, err := unix.Write(w, line); return err }} {
+			all.Go(func() {
+				for !done.Load() && !t.Failed() {
+					if err := call(); err != nil {
+						t.Error(err)
+					}
+				}
+			})
+		}
+		for round := 0; round < testseed.Steps(50, 1000) && !t.Failed(); round++ {
 			var seen, kernel unix.Statx_t
-			check(t, unix.Statx(unix.AT_FDCWD, path, 0, unix.STATX_SIZE, &seen))
-			check(t, <-changed)
-			check(t, unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_SIZE, &kernel))
-			if kernel.Size < seen.Size {
-				t.Fatalf("%s, round %d: stat gave %d bytes, and the kernel has %d", name, round, seen.Size, kernel.Size)
+			err := errors.Join(unix.Statx(unix.AT_FDCWD, path, 0, unix.STATX_SIZE, &seen),
+				unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_SIZE, &kernel))
+			if err != nil || kernel.Size < seen.Size {
+				t.Errorf("%s: stat gave %d bytes, and the kernel has %d: %v", name, seen.Size, kernel.Size, err)
 			}
 		}
+		done.Store(true)
+		all.Wait()
 	}
 }
 
