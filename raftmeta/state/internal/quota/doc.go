@@ -7,6 +7,7 @@
 //	CountAgain       a program opens a file that a rename has replaced
 //	CountDirs        the leader has existing inodes counted for a new quota, or for their users and groups (owners.go)
 //	putLoan          room moves between Raft groups (loans.go)
+//	setOwnerQuota    it adds nothing, and so creates the account of a user or group
 //
 // Other packages change a count through the inodes that they store. Attr.Accounts says which accounts count an inode,
 // and Inode.Counts for how much. Code that changes the size, user, group or account of an inode, or marks it as
