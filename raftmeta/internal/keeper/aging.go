@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/placement"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
 )
@@ -100,7 +99,7 @@ func (a *ager) resume(rule *metapb.AgeRule) *ageScan {
 // fails, the next leader only repeats some pages.
 func (a *ager) save(rule *metapb.AgeRule, s *ageScan) {
 	due := s.cursor != nil && time.Since(s.saved) >= saveEvery || s.cursor == nil && !s.saved.IsZero()
-	if !due || a.ctx.Err() != nil || !a.State.Map().Has(placement.Version8) {
+	if !due || a.ctx.Err() != nil || !a.State.Map().Has(withSavedScans) {
 		return
 	}
 	op := &metapb.Expire{Account: rule.GetAccount(), From: rule.GetFrom(), Reached: cmp.Or(s.cursor, &metapb.ScanCursor{})}

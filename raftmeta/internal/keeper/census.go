@@ -57,7 +57,7 @@ func (c *inspector) pass() rest {
 	}
 	probes, reviews := time.Since(c.unprobed) >= probeAfter, time.Since(c.reviewed) >= reviewEvery
 	var bad map[rfs.InodeID][]uint32
-	if reviews && c.State.Version() >= placement.Version9 {
+	if reviews && c.State.Version() >= withScrubReviews {
 		if bad, c.reviewed = c.beyondRepair(), time.Now(); len(bad) == 0 || maps.EqualFunc(bad, c.bad, slices.Equal) {
 			c.bad, bad = bad, nil
 		}

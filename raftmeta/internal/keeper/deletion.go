@@ -104,7 +104,7 @@ func (d *deleter) pass() rest {
 		return idle
 	}
 	cursors, calls := d.State.PurgeCursors(), deleteRelays
-	if !m.Has(placement.Version2) {
+	if !m.Has(withRelays) {
 		cursors, calls = d.first.now(m, cursors), len(cursors) // version 1 has no relays
 	}
 	more, ready := false, map[uint64][]deleteRun{} // by cursor
@@ -170,7 +170,7 @@ func (d *deleter) recordProgress() {
 			d.first[run.target] = firstCursor{run.to, run.since}
 		}
 	}
-	if m := d.State.Map(); !m.Has(placement.Version2) {
+	if m := d.State.Map(); !m.Has(withRelays) {
 		op.Cursors = d.first.toStore(m, d.State.PurgeCursors())
 	}
 	if len(op.Cursors) > 0 {
@@ -193,7 +193,7 @@ func (d *deleter) recordProgress() {
 // client never reported may still arrive.
 func (d *deleter) removedAfter(m *placement.Map, at uint64, runs []deleteRun) (b *removedFiles, err error) {
 	b = new(removedFiles)
-	if !m.Has(placement.Version2) {
+	if !m.Has(withRelays) {
 		b.files, b.last, err = d.State.Queued(at, firstBatch)
 		return b, err
 	}
@@ -266,7 +266,7 @@ func (d *deleter) deleteOn(m *placement.Map, runs []deleteRun, b *removedFiles) 
 		ids = append(ids, run.target)
 	}
 	send := d.relay
-	if !m.Has(placement.Version2) {
+	if !m.Has(withRelays) {
 		send = d.withoutRelay
 	}
 	ids, err := send(m, ids, b)

@@ -93,7 +93,7 @@ func eachFile[T any](inodes []rfs.InodeID, failed map[rfs.InodeID]error, f func(
 func (s *Sizes) missingEnd(m *placement.Map, a *attr.Attr, end int64) (int64, error) {
 	l := a.Layout
 	last, _ := l.Stripe(max(end, 1) - 1)
-	if end == 0 || l.K == 1 || (int64(last)+1)*l.StripeSize() <= a.Size || !m.Has(placement.Version2) {
+	if end == 0 || l.K == 1 || (int64(last)+1)*l.StripeSize() <= a.Size || !m.Has(withMissingEnds) {
 		return 0, nil
 	}
 	p, sl, err := m.Slot(l, last)
@@ -171,16 +171,8 @@ func (s *Sizes) askEnds(layout rfs.Layout, inodes []rfs.InodeID, flags uint8) (m
 		}
 	}
 	req := extentRequest(wire.Common{Pool: layout.Pool, Flags: flags}, layout)
-	if !s.State.Map().Has(placement.Version2) {
-		return ends, parallel.Each(inodes, firstSizes, func(ino rfs.InodeID) error {
-			return s.each(layout.Pool, allSlots, func(m *placement.Map, id rfs.TargetID) error {
-				one := req
-				one.Target, one.Key.Inode = id, ino
-				end, err := s.askExtent(m, one)
-				note(ino, end)
-				return err
-			})
-		})
+	if !s.State.Map().Has(withEndLists) {
+		return ends, s.askEndsSingly(layout, inodes, req, note)
 	}
 	lists := packInodes(inodes, transport.MaxHeader-wire.InodeRequestSize)
 	return ends, s.each(layout.Pool, allSlots, func(m *placement.Map, id rfs.TargetID) error {

@@ -60,7 +60,7 @@ func (mv *Moves) Progress() (attr.Rebuild, attr.Balance) {
 func (mv *Moves) rebuild(now time.Time) {
 	m := mv.State.Map()
 	mv.losses.look(m, now)
-	if !m.Has(placement.Version2) {
+	if !m.Has(withRebuilds) {
 		return // the older replicas do not know the command
 	}
 	plan := mv.planRebuild(m, now)
@@ -187,7 +187,7 @@ func (x *losses) stuck(id rfs.TargetID) int {
 
 // outlook says what becomes of the data of a target that is down.
 func (mv *Moves) outlook(m *placement.Map, t *placement.Target, now time.Time) string {
-	if !m.Has(placement.Version2) {
+	if !m.Has(withRebuilds) {
 		return ""
 	}
 	wait := mv.waitFor(m, t, false, now)

@@ -9,7 +9,6 @@ import (
 
 	"rfs"
 	"rfs/internal/base/parallel"
-	"rfs/placement"
 	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/internal/groupstate"
 	"rfs/raftmeta/metapb"
@@ -33,7 +32,7 @@ func (t *term) repackSparse() rest {
 	if t.releasePacks() {
 		return goOnIf(true)
 	}
-	if now := t.State.Summary(); now.Sparse == 0 || !now.Map.Has(placement.Version2) {
+	if now := t.State.Summary(); now.Sparse == 0 || !now.Map.Has(withPacks) {
 		return idle
 	}
 	if t.lags() {
@@ -79,7 +78,7 @@ func (t *term) repackAll(all []rewrite) int {
 
 // releasePacks frees some of the old packs that were kept for backups. It reports whether it has.
 func (t *term) releasePacks() bool {
-	if t.State.Version() < placement.Version9 {
+	if t.State.Version() < withKeptPacks {
 		return false
 	}
 	passed := t.Now().Passed

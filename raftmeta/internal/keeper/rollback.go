@@ -37,7 +37,7 @@ func newRollbackGuard(t *term) *rollbackGuard {
 	id, now := rfs.NewUUID(), t.State.Summary()
 	g := &rollbackGuard{term: t, raftTerm: now.Term}
 	g.began = tenure.Position{Leader: binary.BigEndian.Uint32(id[:]), Index: now.Index}
-	if t.isFirst() && now.Map.Has(placement.Version5) {
+	if t.isFirst() && now.Map.Has(withRecords) {
 		g.err = g.load()
 	}
 	return g
@@ -57,7 +57,7 @@ func (g *rollbackGuard) load() (err error) {
 // position returns the position for a verdict.
 func (g *rollbackGuard) position() tenure.Position {
 	p, now := g.began, g.State.Summary()
-	if !now.Map.Has(placement.Version9) {
+	if !now.Map.Has(withPositions) {
 		return tenure.Position{}
 	}
 	if now.Term == g.raftTerm { // otherwise the index is a successor's

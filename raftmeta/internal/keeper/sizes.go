@@ -9,7 +9,6 @@ import (
 	"rfs"
 	"rfs/internal/base/hlc"
 	"rfs/internal/base/parallel"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -25,9 +24,8 @@ const (
 	recoverTime = 10 * time.Second
 	// sizesBatch is how many files are queried in one batch. Their sizes are known when all targets have answered.
 	sizesBatch = 8192
-	// sizesParallel is how many sizes are stored at a time. firstSizes is how many files are asked for at a time from
-	// targets of release 0.1, which need one request for each.
-	sizesParallel, firstSizes = 256, 8
+	// sizesParallel is how many sizes are stored at a time.
+	sizesParallel = 256
 )
 
 // Sizes is the chore that recovers the sizes.
@@ -132,7 +130,7 @@ func (s *Sizes) recoverAlike(layout rfs.Layout, inodes []rfs.InodeID) error {
 			}
 		}
 		op := &metapb.Recovered{Inode: uint64(ino), Size: end}
-		if s.State.Map().Has(placement.Version3) {
+		if s.State.Map().Has(withRecoveredClocks) {
 			op.Clock = s.stored.Get()
 		}
 		return s.execute(&metapb.Command{Op: &metapb.Command_Recovered{Recovered: op}})
@@ -142,7 +140,7 @@ func (s *Sizes) recoverAlike(layout rfs.Layout, inodes []rfs.InodeID) error {
 // settleWrites has the targets complete or drop the writes that dead clients had under way. A snapshot or clone of
 // such a file would otherwise change when the targets do that by themselves, some seconds later.
 func (s *Sizes) settleWrites(layout rfs.Layout, objects []rfs.InodeID) error {
-	if !s.State.Map().Has(placement.Version4) {
+	if !s.State.Map().Has(withSettledWrites) {
 		return nil
 	}
 	_, err := s.askEnds(layout, objects, wire.FlagSettle)

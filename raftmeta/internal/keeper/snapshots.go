@@ -150,7 +150,7 @@ func (t tender) pass() rest {
 	began := time.Now()
 	c := conditions{
 		now: t.Now(), policies: t.State.Policies(), crowded: t.Crowded(), short: t.trash.cannotHelp(),
-		spares: t.State.Version() >= placement.Version7,
+		spares: t.State.Version() >= withSparedSnapshots,
 	}
 	sets := t.State.SnapshotSets(func(set *metapb.SnapshotSet, bound int64) bool { return c.nextFor(set, bound) != nil })
 	err := parallel.Each(sets, setsParallel, func(set *metapb.SnapshotSet) error {

@@ -7,7 +7,6 @@ import (
 
 	"rfs"
 	"rfs/internal/base/spare"
-	"rfs/placement"
 	"rfs/raftmeta/state"
 )
 
@@ -50,7 +49,7 @@ func (s *squeezer) pass() rest {
 
 // squeeze does a step of the sweep, and reports whether more are due.
 func (s *squeezer) squeeze() bool {
-	if s.State.Version() < placement.Version9 || time.Now().Before(s.due) || !s.knowsSpace() {
+	if s.State.Version() < withSqueezing || time.Now().Before(s.due) || !s.knowsSpace() {
 		return false
 	}
 	avail, room := s.room()

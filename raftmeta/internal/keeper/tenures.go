@@ -9,7 +9,6 @@ import (
 
 	"rfs"
 	"rfs/internal/tenure"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
@@ -110,7 +109,7 @@ func (ts *Targets) loadMarks() error {
 
 // storeMarks stores the marks of some targets, where they have changed.
 func (ts *Targets) storeMarks(ctx context.Context, ids []rfs.TargetID) error {
-	if len(ids) == 0 || ts.State.Version() < placement.Version9 {
+	if len(ids) == 0 || ts.State.Version() < withStoredMarks {
 		return nil
 	}
 	n, op, marks := &ts.tenures, &metapb.TargetSpace{}, map[rfs.TargetID]tenure.Mark{}

@@ -15,13 +15,34 @@ import (
 	"rfs/transport/wire"
 )
 
-// This file has the deletions in a cluster of version 1, whose targets get a DELETE for each inode.
+// This file has what only earlier cluster versions need.
+
+// Each comment says what holds before that version.
+const (
+	withRelays          = placement.Version2 // each target gets a DELETE for each inode; see also firstCursors
+	withEndLists        = placement.Version2 // a target is asked for the end of one file at a time
+	withMissingEnds     = placement.Version2 // a recovered size ignores the bytes on targets that are down
+	withRebuilds        = placement.Version2 // the leader plans no moves, to rebuild or to balance
+	withPacks           = placement.Version2 // there are no packs to rewrite
+	withRecoveredClocks = placement.Version3 // a recovered size comes without the clock of the dead writer's tags
+	withSettledWrites   = placement.Version4 // the targets settle a dead client's writes in their own time
+	withRecords         = placement.Version5 // the state has no record of recoveries
+	withSparedSnapshots = placement.Version7 // no snapshot is spared, and a removal records no reason
+	withSavedScans      = placement.Version8 // a new leader begins the scan of a purge again
+	withScrubReviews    = placement.Version9 // the census does not ask what the scrubs could not repair
+	withKeptPacks       = placement.Version9 // no pack is kept for a backup
+	withSqueezing       = placement.Version9 // only sparse packs are rewritten
+	withPositions       = placement.Version9 // a verdict does not tell the leader's position in the log
+	withStoredMarks     = placement.Version9 // the marks of the targets are only in the leader's memory
+)
 
 const (
-	// firstBatch is the number of inodes in a batch.
+	// firstBatch is the number of inodes in a batch of deletions before withRelays.
 	firstBatch = 256
 	// firstParallel is how many DELETEs are under way to a target, and firstRate how many it gets per second.
 	firstParallel, firstRate = 8, 1000
+	// firstSizes is how many files are asked for at a time from targets of release 0.1, which need one request for each.
+	firstSizes = 8
 )
 
 // withoutRelay is like relay for a single target.
@@ -93,4 +114,17 @@ func lowest(cs map[rfs.TargetID]state.PurgeCursor) uint64 {
 		}
 	}
 	return low
+}
+
+// askEndsSingly is the rest of askEnds before withEndLists. It calls note with each answer.
+func (s *Sizes) askEndsSingly(layout rfs.Layout, inodes []rfs.InodeID, req wire.Extent, note func(rfs.InodeID, int64)) error {
+	return parallel.Each(inodes, firstSizes, func(ino rfs.InodeID) error {
+		return s.each(layout.Pool, allSlots, func(m *placement.Map, id rfs.TargetID) error {
+			one := req
+			one.Target, one.Key.Inode = id, ino
+			end, err := s.askExtent(m, one)
+			note(ino, end)
+			return err
+		})
+	})
 }
