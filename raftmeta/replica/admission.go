@@ -12,7 +12,6 @@ import (
 	"rfs"
 	"rfs/internal/base/fair"
 	"rfs/internal/observe/trace"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/kinds"
 	"rfs/raftmeta/metapb"
@@ -185,7 +184,7 @@ func (t *ticket) wait(ctx context.Context, turn func(context.Context) error) *me
 	calm := t.untilRecall()
 	k, size := t.share(), requestBytes+decodedRatio*proto.Size(t.m)
 	// An older client would resend at once, and a pause would delay an answer.
-	if !t.r.gates.room.take(k, size, t.answers || attr.VersionFrom(t.m.GetVersion()) < placement.Version8) {
+	if !t.r.gates.room.take(k, size, t.answers || attr.VersionFrom(t.m.GetVersion()) < withShedding) {
 		return &metapb.Response{Pending: true, Queued: true, Shed: true}
 	}
 	defer t.r.gates.room.free(k, size)

@@ -3,7 +3,6 @@ package replica
 import (
 	"rfs"
 	"rfs/internal/grant"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
@@ -42,7 +41,7 @@ func (l *lead) limitGrants(cmd *metapb.Command) {
 		}
 	case *metapb.Command_Open, *metapb.Command_Create:
 		files, _ := l.r.st.GrantCounts(id)
-		cmd.NoGrants = hasShare(files, l.r.opts.MaxGrants) && l.r.st.Version() >= placement.Version8
+		cmd.NoGrants = hasShare(files, l.r.opts.MaxGrants) && l.r.st.Version() >= withGrantBounds
 	case *metapb.Command_Delegate:
 		l.limitDelegations(id, cmd)
 	case *metapb.Command_Batch: // its opens have happened already
@@ -69,7 +68,7 @@ func (l *lead) limitDelegations(id rfs.SessionID, asks ...*metapb.Command) {
 			refuse = refuse || isAtBound(state.GrantCount{Own: dirs.Own + wanted, All: dirs.All + wanted}, bound)
 			wanted++
 		}
-		cmd.NoGrants = refuse && l.r.st.Version() >= placement.Version8
+		cmd.NoGrants = refuse && l.r.st.Version() >= withGrantBounds
 	}
 	if wanted == 0 || !hasShare(dirs, bound) {
 		return

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport"
@@ -33,7 +32,7 @@ const (
 // delegation, or ask the writers of a file.
 func (r *Replica) serveAsFollower(ctx context.Context, p transport.Peer, m *metapb.Request) *metapb.Response {
 	q := m.GetQuery()
-	if !attr.IsPlainRead(q) || r.ID() == 0 || r.st.Version() < placement.Version3 || !r.group.FollowRead(ctx) {
+	if !attr.IsPlainRead(q) || r.ID() == 0 || r.st.Version() < withFollowerReads || !r.group.FollowRead(ctx) {
 		return r.group.NotLeader()
 	}
 	if no := r.checkAsker(ctx, p, q.GetSession(), q.GetNonce()); no != nil {
@@ -64,7 +63,7 @@ func (r *Replica) isBusy(q *metapb.Query, share int) bool {
 		return false
 	}
 	now := r.st.Summary()
-	return now.Map.Has(placement.Version3) && (r.opts.BusyReads != 0 || now.Sessions >= busySessions)
+	return now.Map.Has(withFollowerReads) && (r.opts.BusyReads != 0 || now.Sessions >= busySessions)
 }
 
 // readRate counts the queries that followers can answer.

@@ -12,7 +12,6 @@ import (
 	"rfs/internal/base/pause"
 	"rfs/internal/grant"
 	"rfs/internal/observe/trace"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/state"
@@ -190,7 +189,7 @@ func (l *lead) withNames(ctx context.Context, id rfs.SessionID, f func() *metapb
 			defer l.bars.recall(object)()
 		}
 		var recalled bool
-		if rep.GetForSpace() && l.r.st.Version() >= placement.Version9 {
+		if rep.GetForSpace() && l.r.st.Version() >= withJobReaders {
 			recalled = l.recallJobsDir(ctx, object)
 		} else { // the end of an intent names the session whose command it carries out
 			recalled = l.recallNames(ctx, cmp.Or(id, rfs.SessionID(rep.GetSession())), object, holder)

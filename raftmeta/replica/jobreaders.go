@@ -8,7 +8,6 @@ import (
 
 	"rfs"
 	"rfs/internal/grant"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/groupstate"
 	"rfs/raftmeta/metapb"
@@ -80,7 +79,7 @@ func (l *lead) recallPassed() {
 // isJobsTree reports whether a Delegate asks for the tree of all spaces. Its holder would stand in the way of each job.
 func (l *lead) isJobsTree(op *metapb.Delegate) bool {
 	top := attr.TopOf(rfs.InodeID(op.GetInode()))
-	if top == 0 || l.r.st.Version() < placement.Version9 {
+	if top == 0 || l.r.st.Version() < withJobReaders {
 		return false
 	}
 	dir, _ := groupstate.Of(l.r.st).JobsDir()

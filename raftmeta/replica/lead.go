@@ -9,7 +9,6 @@ import (
 
 	"rfs"
 	"rfs/internal/grant"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/agreed"
 	"rfs/raftmeta/internal/keeper"
@@ -188,7 +187,7 @@ func (l *lead) endExpired(now time.Time) {
 		return
 	}
 	l.r.log.Warn("sessions expired", "sessions", ids)
-	op := &metapb.EndSession{Sessions: ids, Expired: true, Silent: l.r.st.Map().Has(placement.Version3)}
+	op := &metapb.EndSession{Sessions: ids, Expired: true, Silent: l.r.st.Map().Has(withSilentEnds)}
 	l.r.executeOwn(l.ctx, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: op}})
 }
 

@@ -15,7 +15,6 @@ import (
 	"rfs"
 	"rfs/internal/base/fair"
 	"rfs/internal/base/pause"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/kinds"
 	"rfs/raftmeta/metapb"
@@ -174,7 +173,7 @@ func (l *limit) await(ctx context.Context, k fair.Key) bool {
 // wait, and a channel that is closed when the session's limits change.
 func (lm *limiter) polled(m *metapb.EventsRequest, since time.Duration, isNew bool) (time.Duration, <-chan struct{}) {
 	id, within := rfs.SessionID(m.GetSession()), time.Duration(m.GetWait())
-	if attr.VersionFrom(m.GetVersion()) < placement.Version8 {
+	if attr.VersionFrom(m.GetVersion()) < withLimits {
 		return within, nil
 	}
 	own := lm.st.KeyOf(id)

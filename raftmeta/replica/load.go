@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"rfs/internal/base/pause"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 )
@@ -168,7 +167,7 @@ func (l *lead) askReports() {
 
 // topJobs returns the current activity of the jobs with the highest load.
 func (l *lead) topJobs(ctx context.Context, op *metapb.TopJobs) *metapb.Response {
-	if no := l.r.lacks(placement.Version2); no != nil {
+	if no := l.r.lacks(withJobLoads); no != nil {
 		return no
 	}
 	l.askReports()

@@ -174,7 +174,7 @@ func (s *Survivor) adoptMap(t *state.Tx, index uint64, gaps []keptmap.Gap) error
 		next = keptmap.Choose(all)
 		return next.Map, keptmap.Missed(all)
 	})
-	if !next.Map.Has(placement.Version5) {
+	if !next.Map.Has(withRecords) {
 		return nil
 	}
 	op := &metapb.Record{Key: []byte(keptmap.RecordKey), Value: keptmap.EncodeGaps(next.Gaps)}

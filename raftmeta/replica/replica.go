@@ -231,7 +231,7 @@ func (r *Replica) execute(ctx context.Context, cmd *metapb.Command) *metapb.Resp
 	cmd.Passed = r.lead.Load().passed(cmd)
 	var entries [][]byte
 	for _, step := range r.stepsOf(cmd) {
-		if r.st.Version() >= placement.Version4 {
+		if r.st.Version() >= withServedTimes {
 			step.Served = r.now(ctx).Stamp(cmd.GetTime())
 		}
 		data, err := proto.Marshal(step)
@@ -258,7 +258,7 @@ func (r *Replica) stepsOf(cmd *metapb.Command) (steps []*metapb.Command) {
 	if b := cmd.GetBatch(); b != nil {
 		b.At, b.Of = 0, 0 // only the leader may split a Batch
 	}
-	if len(all) <= batchStep || !r.st.Map().Has(placement.Version2) {
+	if len(all) <= batchStep || !r.st.Map().Has(withBatchSteps) {
 		return []*metapb.Command{cmd}
 	}
 	for at := 0; at < len(all); at += batchStep {

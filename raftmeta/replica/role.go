@@ -7,7 +7,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport"
@@ -44,7 +43,7 @@ func (r *Replica) checkSessions(ctx context.Context, p transport.Peer, m *metapb
 
 // checkAsker is checkOwner for queries and polls, which have no nonce if the client is older than version 3.
 func (r *Replica) checkAsker(ctx context.Context, p transport.Peer, id uint32, nonce uint64) *metapb.Response {
-	if p.Role.IsMember() || nonce == 0 && r.st.Version() < placement.Version3 {
+	if p.Role.IsMember() || nonce == 0 && r.st.Version() < withAskerNonces {
 		return nil
 	}
 	return r.checkOwner(ctx, p, id, nonce)

@@ -10,7 +10,6 @@ import (
 	"rfs"
 	"rfs/internal/base/parallel"
 	"rfs/internal/base/random"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/group"
 	"rfs/raftmeta/internal/route"
@@ -103,7 +102,7 @@ func (r *Replica) serveMeta(ctx context.Context, req transport.Request, m *metap
 	switch k := m.GetKind().(type) {
 	case *metapb.Request_Command:
 		if op := k.Command.GetSubtree(); op != nil { // the state decides by the policy of the account
-			op.Client = !req.Peer().Role.IsMember() && r.st.Version() >= placement.Version7
+			op.Client = !req.Peer().Role.IsMember() && r.st.Version() >= withPolicies
 		}
 		return t.mark(r.serveCommand(ctx, l, t, k.Command))
 	case *metapb.Request_Query:
@@ -138,7 +137,7 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, t *ticket, cmd *met
 	}
 	cmd.Pick = random.Uint64()
 	r.evictions.note(cmd.GetEndSession())
-	if op := cmd.GetSlotSynced(); op != nil && r.st.Map().Has(placement.Version2) {
+	if op := cmd.GetSlotSynced(); op != nil && r.st.Map().Has(withSyncedBatches) {
 		return l.slotSynced(ctx, op)
 	}
 	if op := cmd.GetLock(); op.GetHome() &&
@@ -160,7 +159,7 @@ func (r *Replica) serveCommand(ctx context.Context, l *lead, t *ticket, cmd *met
 		return l.afterIntents(ctx, func() *metapb.Response { return l.afterPauses(ctx, t, cmd) })
 	}
 	rep := l.withNames(ctx, rfs.SessionID(cmd.GetSession()), func() *metapb.Response {
-		if ino := resized(cmd); ino != 0 && r.st.Map().Has(placement.Version2) {
+		if ino := resized(cmd); ino != 0 && r.st.Map().Has(withRangeLeases) {
 			return l.resize(ctx, ino, cmd, execute)
 		}
 		return execute()
@@ -275,7 +274,7 @@ func (r *Replica) grows(cmd *metapb.Command) bool {
 func (r *Replica) opened(ctx context.Context, l *lead, id rfs.SessionID, rep *metapb.Response) *metapb.Response {
 	ino := rfs.InodeID(rep.GetAttr().GetInode())
 	settled := l.recallCaches(ctx, ino)
-	if settled && r.st.Map().Has(placement.Version2) && r.st.UserCount(ino) > 1 && !l.grants.asks(id) {
+	if settled && r.st.Map().Has(withRangeLeases) && r.st.UserCount(ino) > 1 && !l.grants.asks(id) {
 		settled = l.recallAll(ctx, id, ino)
 	}
 	if !settled {
@@ -394,7 +393,7 @@ func (r *Replica) hasMap(m *metapb.Request) bool {
 		return false
 	}
 	have := r.Map()
-	return have != nil && have.Has(placement.Version2) && uint32(have.Epoch) >= least
+	return have != nil && have.Has(withFollowerMaps) && uint32(have.Epoch) >= least
 }
 
 func (r *Replica) serveMap(ctx context.Context, l *lead, op *metapb.GetMap) *metapb.Response {
