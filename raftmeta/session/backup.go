@@ -11,7 +11,6 @@ import (
 
 	"rfs"
 	"rfs/internal/base/random"
-	"rfs/placement"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/internal/remote"
@@ -39,7 +38,7 @@ func (c *Client) Backup(ctx context.Context, w io.Writer, progress func(bytes in
 	} else {
 		keys, bytes, err = backupGroups(ctx, before, w, progress)
 	}
-	if err != nil || !c.service.Has(placement.Version8) {
+	if err != nil || !c.service.Has(withRaftGroups) {
 		return keys, bytes, err
 	}
 	after, err := c.everyGroup(ctx)
@@ -57,7 +56,7 @@ func (c *Client) KeepPacks(ctx context.Context, length time.Duration, backup fun
 	if err != nil {
 		return false, err
 	}
-	if !m.Has(placement.Version9) {
+	if !m.Has(withKeptPacks) {
 		return false, backup()
 	}
 	op := &grouppb.KeepPacks{Length: int64(length), Backup: random.Uint64()}

@@ -10,7 +10,6 @@ import (
 	"rfs"
 	"rfs/internal/base/parallel"
 	"rfs/internal/tree/paging"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/remote"
 	"rfs/raftmeta/metapb"
@@ -158,7 +157,7 @@ func (c *Client) birthOf(ctx context.Context, b attr.Birth) (*metapb.Birth, erro
 	switch {
 	case err != nil:
 		return nil, err
-	case m.Has(placement.Version8):
+	case m.Has(withRaftGroups):
 		return attr.BirthToPB(b), nil
 	case b.InGroup && b.Group != 0:
 		return nil, fmt.Errorf("metadata groups need cluster version 8: %w: see `rfs cluster upgrade`", rfs.ErrUnsupported)

@@ -21,7 +21,7 @@ func (c *Client) Flows() *flow.Meter { return c.counted.Meter() }
 
 // addCounts adds the next report to a poll. Cluster version 1 has no such reports.
 func (c *Client) addCounts(req *metapb.EventsRequest) {
-	if c.service.Has(placement.Version2) {
+	if c.service.Has(withCounts) {
 		req.Counts, req.Flows, req.Report = c.counted.Next()
 	}
 }

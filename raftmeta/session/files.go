@@ -7,7 +7,6 @@ import (
 	"rfs"
 	"rfs/internal/base/fair"
 	"rfs/internal/observe/trace"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/dircache"
 	"rfs/raftmeta/metapb"
@@ -145,13 +144,13 @@ func (c *Client) Openers(ctx context.Context, ino rfs.InodeID) ([]attr.Opener, e
 // commitOf returns a Commit without the fields that the cluster's version does not have.
 func (c *Client) commitOf(ino rfs.InodeID, spec *attr.CommitSpec) *metapb.Commit {
 	p := attr.CommitToPB(ino, spec)
-	if p != nil && !c.service.Has(placement.Version2) {
+	if p != nil && !c.service.Has(withWrittenCounts) {
 		p.Written, p.Stripes = nil, nil
 	}
-	if p != nil && !c.service.Has(placement.Version3) {
+	if p != nil && !c.service.Has(withRuns) {
 		p.Run, p.Gaps, p.Unsent, p.Forward = nil, false, 0, false
 	}
-	if p != nil && !c.service.Has(placement.Version9) {
+	if p != nil && !c.service.Has(withUnsynced) {
 		p.Unsynced = 0
 	}
 	return p
@@ -165,7 +164,7 @@ func (c *Client) Untouched(ctx context.Context, ino rfs.InodeID, since rfs.Sessi
 		return attr.AllUses, nil
 	}
 	m, err := c.Map(ctx, 0)
-	if err != nil || !m.Has(placement.Version3) {
+	if err != nil || !m.Has(withUntouched) {
 		return 0, err
 	}
 	c = c.For(ino) // the earlier session had it open

@@ -76,7 +76,7 @@ func (c *Client) AddGroup(ctx context.Context, hosts ...transport.Addr) (attr.Gr
 // readyForGroups returns the first group's leader and table, if the cluster's version allows groups.
 func (c *Client) readyForGroups(ctx context.Context) (leader attr.ReplicaStatus, table *grouppb.Table, err error) {
 	m, err := c.RefreshMap(ctx)
-	if err == nil && !m.Has(placement.Version8) {
+	if err == nil && !m.Has(withRaftGroups) {
 		err = fmt.Errorf("groups need cluster version 8: %w: see `rfs cluster upgrade`", rfs.ErrUnsupported)
 	}
 	if err == nil {

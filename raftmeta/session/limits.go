@@ -6,7 +6,6 @@ import (
 
 	"rfs"
 	"rfs/internal/base/fair"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/session/internal/limits"
@@ -56,7 +55,7 @@ func (c *Client) RateLimits(ctx context.Context) ([]attr.RateLimit, error) {
 // hasLimits explains a cluster that is too old. A leader of an earlier release would only call the request malformed.
 func (c *Client) hasLimits(ctx context.Context) error {
 	m, err := c.RefreshMap(ctx)
-	if err == nil && !m.Has(placement.Version8) {
+	if err == nil && !m.Has(withLimits) {
 		err = fmt.Errorf("limits need cluster version 8: %w: see `rfs cluster upgrade`", rfs.ErrUnsupported)
 	}
 	return err

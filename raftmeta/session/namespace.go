@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"rfs"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/transport/wire"
@@ -107,7 +106,7 @@ func (c *Client) Setattr(ctx context.Context, ino rfs.InodeID, set attr.SetAttr)
 	cmd := &metapb.Command{Op: &metapb.Command_Setattr{Setattr: &metapb.Setattr{
 		Inode: uint64(ino), Mode: copyOf(set.Mode), Uid: copyOf(set.UID), Gid: copyOf(set.GID), Size: copyOf(set.Size),
 		Atime: copyOf(set.Atime), Mtime: copyOf(set.Mtime), Ctime: copyOf(set.Ctime), Tag: attr.TagToPB(set.Tag),
-		Commit: c.commitOf(ino, set.Commit), Sparse: set.Size != nil && c.service.Has(placement.Version2),
+		Commit: c.commitOf(ino, set.Commit), Sparse: set.Size != nil && c.service.Has(withSparseGrowth),
 	}}}
 	a, err := c.names.Setattr(ctx, cmd)
 	return shown(a), inode("setattr", ino, c.used(ctx, err))
@@ -141,7 +140,7 @@ func (c *Client) Create(ctx context.Context, dir rfs.InodeID, n string, spec att
 // masked returns the mode and the umask to send. For replicas of release 0.1, which know no umask, it applies the
 // umask itself.
 func (c *Client) masked(mode, umask uint32) (uint32, uint32) {
-	if !c.service.Has(placement.Version2) {
+	if !c.service.Has(withUmasks) {
 		return mode &^ (umask & attr.Permissions), 0
 	}
 	return mode, umask
@@ -226,7 +225,7 @@ func (c *Client) Rmdir(ctx context.Context, dir rfs.InodeID, n string) (attr.Att
 func (c *Client) removal(ctx context.Context, dir rfs.InodeID, n string, isDir bool) *metapb.Unlink {
 	is := c.checked(ctx)
 	op := &metapb.Unlink{Parent: uint64(dir), Name: []byte(n), Dir: isDir, Inode: uint64(is.Inode)}
-	if c.service.Has(placement.Version7) {
+	if c.service.Has(withRemovers) {
 		op.Process, op.Own = is.Process, is.Own
 	}
 	return op
@@ -264,7 +263,7 @@ func (c *Client) rename(ctx context.Context, dir rfs.InodeID, n string, newDir r
 		Inode: uint64(is.Inode), NewInode: uint64(is.New),
 	}
 	if flags&attr.RenameWhiteout != 0 {
-		if flags&attr.RenameExchange != 0 || !c.service.Has(placement.Version7) {
+		if flags&attr.RenameExchange != 0 || !c.service.Has(withWhiteouts) {
 			return nil, entry("rename with a whiteout", dir, n, rfs.ErrInvalid)
 		}
 		op.Whiteout = &metapb.Mknod{Uid: is.UID, Gid: is.GID}
@@ -389,7 +388,7 @@ func CheckedIn(ctx context.Context) Checked {
 
 // checked returns the inodes of WithChecked, if all replicas compare them.
 func (c *Client) checked(ctx context.Context) (is Checked) {
-	if c.service.Has(placement.Version2) {
+	if c.service.Has(withCheckedInodes) {
 		is = CheckedIn(ctx)
 	}
 	return is

@@ -8,7 +8,6 @@ import (
 	"rfs"
 	"rfs/internal/base/parallel"
 	"rfs/internal/base/random"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/internal/remote"
@@ -33,7 +32,7 @@ func (c *Client) removePool(ctx context.Context, name string) error {
 		return fmt.Errorf("`rfs pool ls` lists the pools: %w", rfs.ErrNotFound)
 	case p.ID == 0:
 		return fmt.Errorf("the first pool is the default of all directories, and stays: %w", rfs.ErrInvalid)
-	case !m.Has(placement.Version9):
+	case !m.Has(withPoolRemoval):
 		return fmt.Errorf("that needs cluster version 9: %w: see `rfs cluster upgrade`", rfs.ErrUnsupported)
 	case m.Removals.Closed != p.ID: // a mistaken name must not disturb the users of that pool
 		if err := c.checkUnused(ctx, p.ID, 0); err != nil {

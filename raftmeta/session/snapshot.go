@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"rfs"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/session/internal/snapcache"
@@ -60,7 +59,7 @@ func isSnapshotsDir(name string) bool {
 
 // enter looks up the directory that lists an account's snapshots. It exists only while the account has snapshots.
 func (s *snapshots) enter(ctx context.Context, dir rfs.InodeID) (attr.Attr, error) {
-	if s.service.Has(placement.Version4) && !attr.IsSnapshot(dir) {
+	if s.service.Has(withSnapshots) && !attr.IsSnapshot(dir) {
 		if a, err := s.Getattr(ctx, attr.InSnapshot(attr.SnapshotsTag, dir), false); a.Size > 0 || err != nil && !errors.Is(err, rfs.ErrStale) {
 			return a, err
 		}

@@ -10,7 +10,6 @@ import (
 	"slices"
 
 	"rfs"
-	"rfs/placement"
 	"rfs/raftmeta/metapb"
 )
 
@@ -101,7 +100,7 @@ func (c *Client) splitSetStock(ctx context.Context, op *metapb.SetStock) (map[ui
 // themselves.
 func (c *Client) hasStock(ctx context.Context) error {
 	m, err := c.Map(ctx, 0)
-	if err == nil && !m.Has(placement.Version6) {
+	if err == nil && !m.Has(withStock) {
 		err = fmt.Errorf("there is a stock from cluster version 6 on (rfs cluster upgrade): %w", rfs.ErrUnsupported)
 	}
 	return err

@@ -8,7 +8,6 @@ import (
 
 	"rfs"
 	"rfs/internal/base/parallel"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/route"
 	"rfs/raftmeta/metapb"
@@ -30,7 +29,7 @@ func (c *Client) InheritLock(ctx context.Context, ino rfs.InodeID, spec attr.Loc
 	if attr.IsSnapshot(ino) {
 		return nil
 	}
-	if !c.service.Has(placement.Version9) {
+	if !c.service.Has(withSuccessors) {
 		return fmt.Errorf("a program holds a lock, which passes to another process only from cluster version 9 on: run `rfs cluster upgrade` first: %w", rfs.ErrUnsupported)
 	}
 	c, err := c.in(ctx, ino)
@@ -62,7 +61,7 @@ func (c *Client) IsReported(ino rfs.InodeID) bool { return c.For(ino).backlog.Is
 // a writer. writes asks for that place.
 // It must precede all other requests for the file.
 func (c *Client) Adopt(ctx context.Context, ino rfs.InodeID, writes bool, held []attr.LockSpec, dead []rfs.SessionID) (locked, writer bool, err error) {
-	if attr.IsSnapshot(ino) || !c.service.Has(placement.Version9) {
+	if attr.IsSnapshot(ino) || !c.service.Has(withSuccessors) {
 		return attr.IsSnapshot(ino), false, rfs.ErrUnsupported
 	}
 	op := &metapb.Adopt{Inode: uint64(ino), Writes: writes}
@@ -88,7 +87,7 @@ func (c *Client) Disown(ino rfs.InodeID) {
 // EndKilled ends the session of a process that has died, as if its lease were over. It fails if an admin has evicted that
 // session. Below cluster version 9 it leaves the end to the service.
 func (c *Client) EndKilled(ctx context.Context, id rfs.SessionID, nonce uint64) error {
-	if !c.service.Has(placement.Version9) {
+	if !c.service.Has(withSuccessors) {
 		return nil
 	}
 	op := &metapb.EndSession{Sessions: []uint32{uint32(id)}, Killed: true}
