@@ -79,12 +79,6 @@ func Assign(m *Map, pool rfs.PoolID, s Scheme, nslots int) ([]Slot, error) {
 	return slots, nil
 }
 
-// Rebalance returns the moves that balance the pool. A position always moves if its target is draining or gone, or
-// shares a failure domain with too many members of the slot. Beyond that, Rebalance moves only as many positions as it
-// takes to bring each Up target within 2% of its share. Targets that are Down but not draining keep their positions.
-// Positions that are already moving are left alone, unless their destination is Down or draining.
-func Rebalance(m *Map, pool rfs.PoolID) []Move { return plan(m, pool, true) }
-
 // evacuate returns only the moves of Rebalance that cannot be put off: those off
 // draining or missing targets, and out of crowded failure domains.
 func evacuate(m *Map, pool rfs.PoolID) []Move { return plan(m, pool, false) }

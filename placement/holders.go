@@ -30,14 +30,14 @@ import (
 // CanSync reports whether the writes to s count as durable once its live targets have flushed.
 func (m *Map) CanSync(p *Pool, s *Slot) bool {
 	lacking, whole := m.lacking(s)
-	return whole >= int(p.Scheme.K) && (lacking == s.Stale || !m.Has(Version9))
+	return whole >= int(p.Scheme.K) && (lacking == s.Stale || !m.Has(withHolders))
 }
 
 // TakesFlushes reports whether a write to s is synced once the members of its write set have flushed their PREPAREs.
 // Their COMMITs need not be durable: a leader completes each version that all these members have taken.
 func (m *Map) TakesFlushes(p *Pool, s *Slot) bool {
 	_, whole := m.lacking(s)
-	return m.Has(Version9) && whole == len(s.Members) && m.CanSync(p, s)
+	return m.Has(withHolders) && whole == len(s.Members) && m.CanSync(p, s)
 }
 
 // CanSyncAll is CanSync for several slots of p.
@@ -73,7 +73,7 @@ func (m *Map) lacking(s *Slot) (lacking rfs.ShardSet, whole int) {
 
 // narrowHolders makes the Whole members the slot's only holders, if they are at least so many.
 func (m *Map) narrowHolders(s *Slot, least int) {
-	if lacking, whole := m.lacking(s); whole >= least && m.Has(Version9) {
+	if lacking, whole := m.lacking(s); whole >= least && m.Has(withHolders) {
 		s.Stale = lacking
 	}
 }
@@ -111,7 +111,7 @@ func ReviveIncomplete(m *Map, id rfs.TargetID) (*Map, error) {
 	own := *m
 	own.cloneSlots()
 	for _, s := range own.slots {
-		if i := s.Index(id); i >= 0 && m.Has(Version9) {
+		if i := s.Index(id); i >= 0 && m.Has(withHolders) {
 			s.Stale.Add(uint8(i))
 			s.Forfeiting = false
 		}
@@ -130,7 +130,7 @@ func (m *Map) hasLastHolders(p *Pool, s *Slot) bool {
 			n++
 		}
 	}
-	return n >= int(p.Scheme.K) && m.Has(Version9)
+	return n >= int(p.Scheme.K) && m.Has(withHolders)
 }
 
 // hasProof reports whether the live targets of s are known to have all its synced writes.
@@ -174,7 +174,7 @@ func (m *Map) forfeits(p *Pool, s *Slot) bool {
 // name it, so k holders have to be up.
 func (m *Map) keepsIncoming(p *Pool, s *Slot, i int) bool {
 	in := s.IncomingAt(i)
-	return !in.IsZero() && m.Has(Version9) && !m.isLost(in) && !m.hasHolders(p, s)
+	return !in.IsZero() && m.Has(withHolders) && !m.isLost(in) && !m.hasHolders(p, s)
 }
 
 // DeclareLost records the admin's word that a target will not come back. No slot waits for it any more, and those that
@@ -184,9 +184,9 @@ func DeclareLost(m *Map, id rfs.TargetID) (*Map, error) {
 	switch {
 	case t == nil:
 		return nil, fmt.Errorf("target %v: %w", id, rfs.ErrNotFound)
-	case !m.Has(Version9):
+	case !m.Has(withLostTargets):
 		return nil, fmt.Errorf("this needs version %d of the cluster: run `rfs cluster upgrade --force` first: %w",
-			Version9, rfs.ErrUnsupported)
+			withLostTargets, rfs.ErrUnsupported)
 	case t.State == Up:
 		return nil, fmt.Errorf("target %s is up: `rfs target drain` retires it without a loss: %w", t.Name, rfs.ErrInvalid)
 	case t.Lost:

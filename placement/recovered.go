@@ -23,7 +23,7 @@ func Recovered(m *Map) *Map {
 			s.Syncing.Add(uint8(pos))
 		}
 		s.changeHistory(func(x *Span) { x.Behind, x.Incoming = s.Syncing, rfs.ShardSet{} })
-		s.Recovered = next.Has(Version9)
+		s.Recovered = next.Has(withHolders)
 		next.beginEpoch(p, s)
 	}
 	return next

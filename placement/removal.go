@@ -28,7 +28,7 @@ func (m *Map) IsRemoved(id rfs.PoolID) bool {
 // ClosePool closes a pool, and opens the one that was closed. With the id 0 it closes none.
 func ClosePool(m *Map, id rfs.PoolID) (*Map, error) {
 	switch {
-	case !m.Has(Version9):
+	case !m.Has(withPoolRemoval):
 		return nil, fmt.Errorf("removing a pool needs cluster version 9: %w", rfs.ErrUnsupported)
 	case id == m.Removals.Closed:
 		return m, nil

@@ -241,7 +241,7 @@ func (m *Map) setSynced(target rfs.TargetID, x SlotEpoch) bool {
 	} else if !s.Syncing.Has(uint8(i)) {
 		return m.setAlive(p, s)
 	}
-	if m.Has(Version2) && s.Members[i] == target && !s.IncomingAt(i).IsZero() && !m.Target(target).Draining {
+	if m.Has(withCancelledMoves) && s.Members[i] == target && !s.IncomingAt(i).IsZero() && !m.Target(target).Draining {
 		s.setIncoming(i, rfs.TargetID{})
 	}
 	s.Syncing.Remove(uint8(i))
@@ -321,7 +321,7 @@ func StartDrain(m *Map, id rfs.TargetID) (*Map, error) {
 	if !t.Draining {
 		next = m.withTarget(id, func(t *Target) { t.Draining = true })
 	}
-	if m.IsSilent(id) && m.Has(Version9) {
+	if m.IsSilent(id) && m.Has(withSilentDrains) {
 		next = next.withoutUnsynced(id)
 		next.Epoch = m.Epoch + 1
 	}
@@ -329,7 +329,7 @@ func StartDrain(m *Map, id rfs.TargetID) (*Map, error) {
 	for i := range next.Pools {
 		p := &next.Pools[i]
 		view := next
-		if next.Has(Version2) {
+		if next.Has(withPlannedMoves) {
 			view = next.without(nil)
 		}
 		mvs := evacuate(view, p.ID)
@@ -339,14 +339,10 @@ func StartDrain(m *Map, id rfs.TargetID) (*Map, error) {
 		}
 		moves = append(moves, mvs...)
 	}
-	if next.Has(Version2) {
+	if next.Has(withPlannedMoves) {
 		return next, nil
 	}
-	next, err := StartMoves(next, moves)
-	if err == nil && next.Epoch > m.Epoch+1 { // a transition raises the epoch only once
-		next.Epoch = m.Epoch + 1
-	}
-	return next, err
+	return startDrainMoves(m, next, moves)
 }
 
 // stuck returns how many positions would stay on the target after the moves.

@@ -49,7 +49,7 @@ func RaiseVersion(m *Map, v Version) (*Map, error) {
 		return nil, fmt.Errorf("version %d of the cluster: this release understands versions up to %d: %w", v, Newest, rfs.ErrUnsupported)
 	}
 	next := m.next()
-	if next.Version = v; next.Has(Version9) && !m.Has(Version9) {
+	if next.Version = v; next.Has(withHolders) && !m.Has(withHolders) {
 		next.startHolders()
 	}
 	return next.indexed(), nil
