@@ -42,7 +42,7 @@ func EncodeMap(m *placement.Map) []byte {
 	for i := range m.Pools {
 		e.pool(&m.Pools[i], numbers)
 	}
-	if m.Has(placement.Version2) { // release 0.1 can read a map without it
+	if m.Has(withVersionAndTimes) { // release 0.1 can read a map without it
 		e.num(uint64(m.Version))
 		e.times(len(m.Targets), func(i int) int64 { return m.Targets[i].DownSince })
 		e.times(len(m.Nodes), func(i int) int64 { return m.Nodes[i].Maintenance })
@@ -84,7 +84,7 @@ func (e *Encoder) revokedKeys(m *placement.Map) {
 // holders appends Stale and Forfeited of the slots for which sent is true. They follow the version, so that an older
 // release can still tell that it is too old.
 func (e *Encoder) holders(m *placement.Map, sent func(pool, slot int) bool) {
-	for i := 0; i < len(m.Pools) && m.Has(placement.Version9); i++ {
+	for i := 0; i < len(m.Pools) && m.Has(withHolders); i++ {
 		slots := m.Pools[i].Slots
 		isSet := func(j int) bool { return sent(i, j) && (!slots[j].Stale.IsEmpty() || holderFlags(&slots[j]) != 0) }
 		e.changed(len(slots), isSet, func(j int) {
@@ -102,7 +102,7 @@ func holderFlags(s *placement.Slot) uint8 {
 
 // settings appends what the admin has set for the whole cluster.
 func (e *Encoder) settings(m *placement.Map) {
-	if m.Has(placement.Version8) {
+	if m.Has(withSettings) {
 		e.num(uint64(m.RebuildWithin))
 	}
 }
@@ -218,7 +218,7 @@ func DecodeMap(b []byte) (*placement.Map, error) {
 	if !d.bad && m.Version > placement.Newest {
 		return nil, attr.TooOld(m.Version, placement.Newest)
 	}
-	if m.Has(placement.Version2) {
+	if m.Has(withVersionAndTimes) {
 		d.times(len(m.Targets), func(i int, at int64) { m.Targets[i].DownSince = at })
 		d.times(len(m.Nodes), func(i int, at int64) { m.Nodes[i].Maintenance = at })
 	}
@@ -235,14 +235,14 @@ func DecodeMap(b []byte) (*placement.Map, error) {
 }
 
 func (d *Decoder) settings(m *placement.Map) {
-	if m.Has(placement.Version8) {
+	if m.Has(withSettings) {
 		m.RebuildWithin = time.Duration(d.num(1 << 63))
 	}
 }
 
 func (d *Decoder) removals(m *placement.Map) {
 	m.Removals = placement.Removals{}
-	if r := &m.Removals; m.Has(placement.Version9) && d.marked(removalsMark) {
+	if r := &m.Removals; m.Has(withRemovals) && d.marked(removalsMark) {
 		r.Closed, r.ClosedAt = rfs.PoolID(d.U16()), d.epoch()
 		r.Highest, r.LastForfeit, r.Losses = rfs.PoolID(d.U16()), d.epoch(), d.U64()
 		d.Check(r.Closed == 0 || m.Pool(r.Closed) != nil)
@@ -250,7 +250,7 @@ func (d *Decoder) removals(m *placement.Map) {
 }
 
 func (d *Decoder) revokedKeys(m *placement.Map) {
-	if m.Has(placement.Version9) && d.marked(revokedMark) {
+	if m.Has(withRevokedKeys) && d.marked(revokedMark) {
 		m.RevokedKeys = nil
 		for range d.count(1) {
 			m.RevokedKeys = append(m.RevokedKeys, d.str())
@@ -263,7 +263,7 @@ func (d *Decoder) revokedKeys(m *placement.Map) {
 func (d *Decoder) marked(mark uint8) bool { return len(d.b) > 0 && d.b[0] == mark && d.U8() == mark }
 
 func (d *Decoder) holders(m *placement.Map) {
-	for i := 0; i < len(m.Pools) && m.Has(placement.Version9) && !d.bad; i++ {
+	for i := 0; i < len(m.Pools) && m.Has(withHolders) && !d.bad; i++ {
 		m.Pools[i].Slots = advance(d, m.Pools[i].Slots, func(s *placement.Slot) {
 			d.Check(len(s.Members) > 0) // advance has not appended it
 			s.Stale = d.shards(len(s.Members))
