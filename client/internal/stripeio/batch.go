@@ -79,7 +79,7 @@ var batches = sync.Pool{New: func() any { return &Batch{open: map[rfs.TargetID]*
 // READs of several ranges.
 func (ts *Targets) NewBatch() *Batch {
 	m := ts.Map()
-	if !m.Has(placement.Version3) {
+	if !m.Has(withRangeReads) {
 		return nil
 	}
 	b := batches.Get().(*Batch)

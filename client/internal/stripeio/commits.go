@@ -8,7 +8,6 @@ import (
 
 	"rfs"
 	"rfs/client/internal/work"
-	"rfs/placement"
 	"rfs/transport/wire"
 )
 
@@ -98,7 +97,7 @@ func (c *commits) syncHeader(ctx context.Context, head wire.Common) (hdr []byte,
 			all = slices.Concat(h.batch, all)
 		}
 	}
-	if len(all) == 0 || len(all) > wire.MaxEntries || !c.ts.Map().Has(placement.Version7) {
+	if len(all) == 0 || len(all) > wire.MaxEntries || !c.ts.Map().Has(withCommitsInSyncs) {
 		if c.mu.Unlock(); h != nil {
 			c.send(ctx, head.Target, h)
 		}

@@ -47,6 +47,8 @@
 //	  Batch         batch.go tries many short reads with one READ for each target
 //	  Sync          sync.go sends a SYNC to each target that has unsynced writes
 //
+// What only earlier cluster versions need is in earlier.go.
+//
 // All methods may be called from any goroutine. The package calls nobody while it holds a lock, so callers may hold
 // their own locks when they call a method that takes no context.
 package stripeio

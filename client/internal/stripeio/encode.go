@@ -8,7 +8,6 @@ import (
 	"rfs/client/internal/stripebuf"
 	"rfs/erasure"
 	"rfs/internal/base/crc"
-	"rfs/placement"
 	"rfs/transport/wire"
 )
 
@@ -122,7 +121,7 @@ func (at cursor) hasMore(b *stripebuf.Buffer) bool {
 // whether there were any. It sends a single segment in place, and copies several into one buffer.
 func (w *version) nextPartial(ctx context.Context, b *stripebuf.Buffer, at *cursor, masks bool) (more bool, err error) {
 	w.reset()
-	masks = masks && scattered(b) && w.ts.Map().Has(placement.Version3)
+	masks = masks && scattered(b) && w.ts.Map().Has(withMasks)
 	most := segmentsMax
 	if masks { // leave room for the last segment's mask
 		most--

@@ -11,7 +11,6 @@ import (
 
 	"rfs"
 	"rfs/client/internal/work"
-	"rfs/placement"
 	"rfs/transport/wire"
 )
 
@@ -39,7 +38,7 @@ type Pages struct {
 // NewPages returns the pages for a read. The targets record them only if noted is set.
 func (o *Object) NewPages(noted bool) *Pages {
 	pg := &Pages{obj: o, read: o.ts.pageReads.Add(1)}
-	if noted && o.ts.Map().Has(placement.Version2) {
+	if noted && o.ts.Map().Has(withNotedPages) {
 		pg.at = map[rfs.TargetID]bool{}
 	}
 	return pg
@@ -153,7 +152,7 @@ const allPages = math.MaxUint64
 // outdate records that a change has made other clients' pages stale, up to the page with that number on the target. It
 // ignores the number 0.
 func (o *Object) outdate(t rfs.TargetID, number uint64) {
-	if number == 0 || !o.ts.Map().Has(placement.Version2) {
+	if number == 0 || !o.ts.Map().Has(withNotedPages) {
 		return
 	}
 	o.mu.Lock()

@@ -269,7 +269,7 @@ func (ts *Targets) roundOf(ctx context.Context, m *placement.Map, slots []placem
 // Truncated makes later tags exceed the clock of the cluster's truncations, or else a TRIM could drop their writes.
 // Before version 9 the service may pass on a clock that is far ahead.
 func (ts *Targets) Truncated(clock uint64) {
-	if m := ts.Map(); ts.Clock.Observe(clock) != nil && m != nil && m.Has(placement.Version9) {
+	if m := ts.Map(); ts.Clock.Observe(clock) != nil && m != nil && m.Has(withTrustedClocks) {
 		ts.Clock.Follow(clock)
 	}
 }

@@ -5,7 +5,6 @@ import (
 
 	"rfs"
 	"rfs/client/internal/stripebuf"
-	"rfs/placement"
 	"rfs/transport/wire"
 )
 
@@ -41,7 +40,7 @@ func (o *Object) Write(ctx context.Context, b *stripebuf.Buffer, p Plan) error {
 	w := o.newVersion(b.Stripe, p.Kind)
 	defer w.free()
 	w.source, w.flushes = p.Source, p.Flush
-	w.shares = p.Behind && !p.Flush && b.Memory() <= maxSharing && o.ts.Map().Has(placement.Version9)
+	w.shares = p.Behind && !p.Flush && b.Memory() <= maxSharing && o.ts.Map().Has(withSharedPrepares)
 	if p.Together && w.checkWanted() == nil && w.writeTogether(ctx, b) == nil {
 		return nil
 	}
