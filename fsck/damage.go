@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"rfs"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/server"
@@ -20,7 +19,7 @@ import (
 const verdictsAtOnce = 256
 
 func (c *checker) shareDamage(ctx context.Context) error {
-	if !c.newest().Has(placement.Version9) {
+	if !c.newest().Has(withDamageRecords) {
 		return nil
 	}
 	var found, mended []*metapb.Damage

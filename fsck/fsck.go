@@ -136,8 +136,8 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !m.Has(placement.Version2) {
-		return nil, fmt.Errorf("a check needs version %d of the cluster, which has version %d: `rfs status` lists what is to be upgraded, then `rfs cluster upgrade`: %w", placement.Version2, max(m.Version, 1), rfs.ErrUnsupported)
+	if !m.Has(withChecks) {
+		return nil, fmt.Errorf("a check needs version %d of the cluster, which has version %d: `rfs status` lists what is to be upgraded, then `rfs cluster upgrade`: %w", withChecks, max(m.Version, 1), rfs.ErrUnsupported)
 	}
 	groups, err := cfg.Meta.Groups(ctx)
 	if err != nil {

@@ -54,8 +54,8 @@ func (c *checker) repairInode(ctx context.Context, f *Finding) error {
 	case WrongCount:
 		r = &metapb.Repair{Inodes: f.Want - f.Have}
 	case NoName, Unreachable:
-		if r.Ghosts = f.Kind == Unreachable; r.Ghosts && !c.newest().Has(placement.Version7) {
-			return fmt.Errorf("the repair needs cluster version %d (rfs cluster upgrade): %w", placement.Version7, rfs.ErrUnsupported)
+		if r.Ghosts = f.Kind == Unreachable; r.Ghosts && !c.newest().Has(withTrashRepairs) {
+			return fmt.Errorf("the repair needs cluster version %d (rfs cluster upgrade): %w", withTrashRepairs, rfs.ErrUnsupported)
 		}
 		dir, err := c.group.LostAndFound(ctx)
 		if err != nil {
@@ -98,7 +98,7 @@ func (c *checker) deleteShards(ctx context.Context, f *Finding) error {
 	}
 	m := c.newest()
 	// The cleaner finishes what the loop leaves. A slot could not be synced with a half deleted stripe.
-	if m.Has(placement.Version9) {
+	if m.Has(withQueuedOrphans) {
 		if err := c.group.Repair(ctx, &metapb.Repair{Orphan: uint64(f.Inode)}); err != nil {
 			return err
 		}

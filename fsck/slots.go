@@ -199,7 +199,7 @@ func (c *checker) listSlot(ctx context.Context, m *placement.Map, ref slotRef, f
 		} else if x.Inode != orphan && !c.names.mayHaveShards(x.Inode) {
 			s.orphan, orphan = true, x.Inode
 		}
-		s.emptied = m.Has(placement.Version8) && !mayBeEmptied(pool, h).IsZero()
+		s.emptied = m.Has(withEmptiedShards) && !mayBeEmptied(pool, h).IsZero()
 		if s.orphan || s.emptied || len(s.gone) > 0 || s.stuck != (stripe.ID{}) || s.end > 0 {
 			select {
 			case suspects <- s:
