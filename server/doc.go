@@ -76,6 +76,7 @@
 //	probe.go             measures the network and the disk for rfs-bench
 //	trace.go             says where the time of a slow request went
 //	pages.go             knows the pages in clients' page caches, for which writers wait
+//	earlier.go           what only earlier cluster versions need
 //
 // The packages under internal own the work that involves other members. They see the server only as a chore.Host:
 //

@@ -7,7 +7,6 @@ import (
 	"sync"
 
 	"rfs"
-	"rfs/placement"
 	"rfs/server/internal/chore"
 	"rfs/transport/wire"
 )
@@ -40,7 +39,7 @@ func (o *owners) init(meta Meta) {
 // Nobody owns a session that has ended.
 func (q *request) ownsSession(ctx context.Context) bool {
 	s, id, nonce := q.s, q.c.Session, wire.Nonce(q.Header())
-	if id == 0 || q.Peer().Role.IsMember() || s.owners.meta == nil || !s.cmap.Load().Has(placement.Version3) || s.owners.has(id, nonce) {
+	if id == 0 || q.Peer().Role.IsMember() || s.owners.meta == nil || !s.cmap.Load().Has(withSessionOwners) || s.owners.has(id, nonce) {
 		return true
 	}
 	if s.ended.has(id) {

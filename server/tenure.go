@@ -106,7 +106,7 @@ func (s *Server) claim(ctx context.Context, t *target, clean bool) error {
 	if err == nil && (old || last.Number == 0 && v.Last > 0 || t.isDamaged()) {
 		var m *placement.Map
 		m, err = s.opts.Meta.Map(ctx, epoch)
-		incomplete = err == nil && m.Has(placement.Version9)
+		incomplete = err == nil && m.Has(withHolders)
 	}
 	if err == nil {
 		err = s.opts.Meta.RegisterNode(ctx, s.opts.Node)

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"rfs/internal/base/pause"
-	"rfs/placement"
 )
 
 // upgradeEvery is how often a target of format 1 tries to upgrade its store.
@@ -19,7 +18,7 @@ func (s *Server) upgrader(t *target) {
 // upgradeStore gives the store the newest format if no server can go back to an older release any more. It reports
 // whether the store has that format.
 func (s *Server) upgradeStore(t *target) bool {
-	if !s.Map().Has(placement.Version8) {
+	if !s.Map().Has(withStoreFormat2) {
 		return false
 	}
 	err := t.store.Upgrade()
