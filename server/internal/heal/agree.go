@@ -112,7 +112,7 @@ func canAgree(sl peer.Slot) bool {
 			return false
 		}
 	}
-	return sl.Map.Has(placement.Version8)
+	return sl.Map.Has(withChangeSets)
 }
 
 // tick starts the slot's round, or reminds its leader, if that is due.

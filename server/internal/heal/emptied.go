@@ -7,7 +7,6 @@ import (
 	"fmt"
 
 	"rfs"
-	"rfs/placement"
 	"rfs/server/stripe"
 )
 
@@ -42,7 +41,7 @@ func (j *Job) CheckEmpty(ctx context.Context, v *stripe.Version, stored [][]stri
 		err = ErrUnchecked
 	case longest == 0:
 	case j.AllReadable():
-		odd, err = j.CheckParity(ctx, v.Tag, j.Slot.Map.Has(placement.Version2))
+		odd, err = j.CheckParity(ctx, v.Tag, j.Slot.Map.Has(withReplacedShards))
 	default:
 		odd, err = j.firstEmptied(ctx, v, src, empty, longest)
 	}

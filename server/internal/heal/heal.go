@@ -25,7 +25,6 @@ import (
 	"rfs/chunkstore"
 	"rfs/internal/base/parallel"
 	"rfs/internal/base/pause"
-	"rfs/placement"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/peer"
 	"rfs/server/stripe"
@@ -160,7 +159,7 @@ func (h *Healer) Job(sl peer.Slot, x stripe.Stripe) Job {
 
 // InBackground marks the Job as background work of target t, so that targets throttle its reads and writes.
 func (j *Job) InBackground(t rfs.TargetID) {
-	if j.Slot.Map.Has(placement.Version2) {
+	if j.Slot.Map.Has(withBackground) {
 		j.background, j.tokens = wire.FlagBackground, j.healer.copies[t]
 	}
 }

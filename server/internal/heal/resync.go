@@ -392,7 +392,7 @@ func (r *Resync) flushMembers(ctx context.Context, sl peer.Slot, ids []rfs.Targe
 // inventory lists the stripes that member me must compare. If short is false, these are all stripes of the slot.
 func (r *Resync) inventory(ctx context.Context, sl peer.Slot, me int) (lists *peer.Inventory, short bool, err error) {
 	ask := peer.AskBy(r.host, sl.Map)
-	if sl.Map.Has(placement.Version8) && sl.Index(r.t.ID) >= 0 {
+	if sl.Map.Has(withChangeSets) && sl.Index(r.t.ID) >= 0 {
 		sets, err := peer.AskChanges(ctx, r.host, sl, peer.StepList)
 		if err == nil && !sets.Valid(me) {
 			err = r.t.Store.ForgetChanges(sl.Pool.ID, sl.ID) // so that the slot gets a round, which starts a valid set
