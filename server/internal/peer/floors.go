@@ -7,7 +7,6 @@ import (
 
 	"rfs"
 	"rfs/chunkstore"
-	"rfs/placement"
 	"rfs/server/stripe"
 	"rfs/transport/wire"
 )
@@ -28,7 +27,7 @@ func (sl Slot) FloorSources(t rfs.TargetID) []rfs.TargetID {
 	isOther := func(id rfs.TargetID) bool { return id != t && !id.IsZero() }
 	stale := sl.Stale
 	stale.Remove(uint8(sl.Position(t))) // that is t, or the member that it replaces
-	if !sl.Map.Has(placement.Version9) || isHolder(t) || stale.IsEmpty() && !slices.ContainsFunc(sl.Incoming, isOther) {
+	if !sl.Map.Has(withPassedFloors) || isHolder(t) || stale.IsEmpty() && !slices.ContainsFunc(sl.Incoming, isOther) {
 		return nil
 	}
 	_, live := sl.View()

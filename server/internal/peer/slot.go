@@ -121,7 +121,7 @@ func (sl Slot) View() (v stripe.View, ids []rfs.TargetID) {
 		whole, in := m.Whole(sl.Slot, i), sl.IncomingAt(i)
 		if m.IsUp(id) {
 			x := stripe.Member{Pos: uint8(i), Readable: m.Readable(sl.Slot, i), Whole: whole, Holder: !sl.Stale.Has(uint8(i))}
-			x.Current = x.Holder && m.Has(placement.Version9) && !sl.Recovered && !behind.Has(x.Pos)
+			x.Current = x.Holder && m.Has(withHolders) && !sl.Recovered && !behind.Has(x.Pos)
 			v.Members = append(v.Members, x)
 			ids = append(ids, id)
 		}
@@ -129,7 +129,7 @@ func (sl Slot) View() (v stripe.View, ids []rfs.TargetID) {
 			v.Members = append(v.Members, stripe.Member{Pos: uint8(i)})
 			ids = append(ids, in)
 		}
-		v.HolderAway = v.HolderAway || m.Has(placement.Version9) && m.IsSilent(id) && !sl.Stale.Has(uint8(i))
+		v.HolderAway = v.HolderAway || m.Has(withHolders) && m.IsSilent(id) && !sl.Stale.Has(uint8(i))
 		if m.IsAbsent(sl.Pool, sl.Slot, i) {
 			v.Absent.Add(uint8(i))
 		}
