@@ -12,7 +12,6 @@ import (
 	"rfs"
 	"rfs/erasure"
 	"rfs/internal/base/parallel"
-	"rfs/placement"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/heal"
 	"rfs/server/internal/peer"
@@ -131,7 +130,7 @@ func (f *folding) plan(ctx context.Context, upTo rfs.Tag) error {
 //
 // Targets of release 0.4 would take the tag for that of a write, and not store the session's real write with this Seq.
 func (f *folding) tagAfter(last rfs.Tag) rfs.Tag {
-	if room := math.MaxUint32 - last.Seq; room > 0 && f.Slot.Map.Has(placement.Version9) {
+	if room := math.MaxUint32 - last.Seq; room > 0 && f.Slot.Map.Has(withFoldTags) {
 		last.Seq += 1 + rand.Uint32N(room)
 	}
 	return last

@@ -10,7 +10,6 @@ import (
 	"rfs"
 	"rfs/internal/base/parallel"
 	"rfs/internal/base/pause"
-	"rfs/placement"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/heal"
 	"rfs/server/internal/peer"
@@ -155,7 +154,7 @@ func (f *folder) foldInTurn(ref peer.SlotRef, x stripe.Stripe) error {
 // know what the leader cannot: that they are nearly full, or, while a data target leads, their own overlays.
 func (f *folder) isInCharge(sl peer.Slot) bool {
 	return sl.LeaderID() == f.t.ID ||
-		sl.Map.Has(placement.Version8) && sl.Index(f.t.ID) >= 0 && (f.tight.Load() || sl.Leader() < int(sl.Pool.Scheme.K))
+		sl.Map.Has(withAskedFolds) && sl.Index(f.t.ID) >= 0 && (f.tight.Load() || sl.Leader() < int(sl.Pool.Scheme.K))
 }
 
 func (f *folder) judge(sl peer.Slot, vs []stripe.Version, since time.Duration) urgency {
