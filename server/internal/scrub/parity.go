@@ -11,7 +11,6 @@ import (
 	"rfs/internal/base/parallel"
 	"rfs/internal/base/pause"
 	"rfs/internal/parity"
-	"rfs/placement"
 	"rfs/server/internal/chore"
 	"rfs/server/internal/peer"
 	"rfs/transport"
@@ -150,7 +149,7 @@ func (s *Scrubber) isUndecided(bad *chunkstore.BadVersion) bool {
 
 // replaceOdd calls heal.Job.CheckParity for a version's stripe.
 func (s *Scrubber) replaceOdd(v *chunkstore.BadVersion) (odd []uint8, err error) {
-	if sl, ok := peer.Find(s.host.Map(), v.Pool, v.Slot); ok && sl.Map.Has(placement.Version2) {
+	if sl, ok := peer.Find(s.host.Map(), v.Pool, v.Slot); ok && sl.Map.Has(withReplacedShards) {
 		if j, ok := s.lead(sl, peer.StripeOf(v.Key)); ok {
 			j.InBackground(s.t.ID)
 			return j.CheckParity(s.host.Ctx, v.Tag, true)

@@ -75,7 +75,7 @@ func (s *Scrubber) nextStep(last time.Time) step {
 		st.pause = retryEvery
 	case every == 0 && !p.Asked:
 		st.hold = retryEvery // until an admin asks
-	case !m.Has(placement.Version8):
+	case !m.Has(withRoutes):
 		st.pause = p.pause(last, every, u.Used)
 	case p.Asked:
 		if st.lead(p, route) == nil {
