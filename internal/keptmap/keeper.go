@@ -52,7 +52,7 @@ func NewKeeper(dir string, cluster rfs.UUID, service Service, log *slog.Logger) 
 		log.Warn("kept cluster map not read: it will be replaced", "dir", dir, "err", err)
 	}
 	k := &Keeper{dir: dir, service: service, log: log, changed: make(chan struct{}, 1), known: known}
-	if known.Map != nil && known.Map.Has(placement.Version9) { // every recovery then leaves a gap
+	if known.Map != nil && known.Map.Has(withCertainGaps) { // every recovery then leaves a gap
 		k.newest = known.Map.Epoch
 	}
 	return k
@@ -69,7 +69,7 @@ func (k *Keeper) Map() *placement.Map { return k.current().Map }
 
 // Check must succeed before a target registers, as each target has to after a recovery.
 func (k *Keeper) Check(ctx context.Context) error {
-	if m := k.current().Map; m == nil || !m.Has(placement.Version5) {
+	if m := k.current().Map; m == nil || !m.Has(withRecords) {
 		return nil
 	}
 	return k.check(ctx)
@@ -105,7 +105,7 @@ func (k *Keeper) Admit(ctx context.Context, m *placement.Map) error {
 	k.mu.Lock()
 	sure := k.checked && k.known.Map != nil && m.Epoch < k.known.Map.Epoch+placement.EpochLeap/2
 	k.mu.Unlock()
-	if !sure && m.Has(placement.Version5) {
+	if !sure && m.Has(withRecords) {
 		if err := k.check(ctx); err != nil {
 			return err
 		}

@@ -102,7 +102,7 @@ func Choose(all []Known) Known {
 	}
 	gap := Gap{ID: rfs.NewUUID(), After: from.Epoch, Members: append([]string{digest(from)}, corrected...)}
 	m := continued(from, newest.Map, max(from.Version, all[0].Map.Version))
-	for i := 0; i < len(all) && m.Has(placement.Version9); i++ {
+	for i := 0; i < len(all) && m.Has(withRevokedKeys); i++ {
 		m.RevokedKeys = placement.RevokeKeys(m, all[i].Map.RevokedKeys).RevokedKeys
 	}
 	return Known{m, append(slices.Clip(gaps), gap)}
