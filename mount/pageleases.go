@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"rfs/internal/base/pause"
-	"rfs/placement"
 )
 
 // With a lease (client.File.LeasePages), the pages of a shared file stay until another client changes their bytes.
@@ -59,7 +58,7 @@ func (e *leaseEnd) end() {
 }
 
 func (fs *fileSystem) hasPageLeases() bool {
-	return fs.opts.Cache == CacheAuto && fs.c.Map().Has(placement.Version9)
+	return fs.opts.Cache == CacheAuto && fs.c.Map().Has(withPageLeases)
 }
 
 // mayLease decides whether a READ asks for a lease if it finds the file shared. If so, it returns the channel of the

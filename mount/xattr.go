@@ -8,14 +8,13 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"rfs"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
 
 // xattrSpace rejects extended attributes in namespaces that rfs does not store. The kernel has already checked
 // permissions.
 func (fs *fileSystem) xattrSpace(name string) error {
-	if isACL(name) && fs.c.Map().Has(placement.Version2) {
+	if isACL(name) && fs.c.Map().Has(withACLs) {
 		return nil
 	}
 	for _, space := range []string{"user.", "trusted.", "security."} {
@@ -51,7 +50,7 @@ func (b *withoutACL) has(ino uint64) bool { return b.slot(ino).Load() == ino }
 func (fs *fileSystem) GetXAttr(cancel <-chan struct{}, h *fuse.InHeader, name string, dest []byte) (uint32, fuse.Status) {
 	c := fs.begin("getxattr", cancel, h)
 	defer c.end()
-	if isACL(name) && (fs.noACL.has(uint64(node(h.NodeId))) || !fs.c.Map().Has(placement.Version2)) {
+	if isACL(name) && (fs.noACL.has(uint64(node(h.NodeId))) || !fs.c.Map().Has(withACLs)) {
 		return 0, c.status(rfs.ErrNoAttr)
 	}
 	if name == capName && len(dest) == 0 && fs.writesWithoutCaps(node(h.NodeId)) {
