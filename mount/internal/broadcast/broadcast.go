@@ -76,7 +76,7 @@ func (s *Swarms) Open(uid uint32, job string) (string, error) {
 	if err := s.cache.problem(); err != nil {
 		return "", err
 	}
-	if !s.cache.files.Map().Has(placement.Version3) {
+	if !s.cache.files.Map().Has(withDiskCache) {
 		return "", errors.New("the cache needs version 3 of the cluster")
 	}
 	ip := ownAddress(s.cache.files.Map())

@@ -17,7 +17,6 @@ import (
 	"rfs/internal/tree/merkle"
 	"rfs/internal/tree/recorder"
 	"rfs/mount/internal/broadcast/member"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
 
@@ -97,7 +96,7 @@ func (c cache) seedFile(ctx context.Context, parts []member.Part) (_ []member.Pi
 // compare checks the leaf hashes of consecutive pieces against the file's recorded Merkle tree, if there is one. The
 // argument at locates the first piece.
 func (c cache) compare(ctx context.Context, at member.Part, pieces []member.Piece) error {
-	if attr.IsSnapshot(at.Inode) || !c.files.Map().Has(placement.Version6) {
+	if attr.IsSnapshot(at.Inode) || !c.files.Map().Has(withHashes) {
 		return nil
 	}
 	rec, err := recorder.Recorded(ctx, c.meta, at.Inode, int(at.Off/merkle.SpanSize))
