@@ -59,7 +59,7 @@ func (k *keyCheck) check(key nodekey.Label) error {
 	switch m := k.newestMap(); {
 	case m == nil:
 		return nodekey.ErrUnsure
-	case !m.Has(placement.Version9): // nobody could revoke the key
+	case !m.Has(withNodeKeys): // nobody could revoke the key
 		return errors.New("node keys need version 9 of the cluster: run `rfs cluster upgrade`")
 	case m.Revokes(key.Name):
 		return fmt.Errorf("the key %q is revoked: `rfs client key` on a server makes one under another name", key.Name)
@@ -139,7 +139,7 @@ func (d *Daemon) revokeAgain(ctx context.Context, m *placement.Map) (*placement.
 	if len(lost) == 0 {
 		return m, nil
 	}
-	if !m.Has(placement.Version9) {
+	if !m.Has(withNodeKeys) {
 		d.log.Error("a recovery has forgotten revoked keys: revoke them again after `rfs cluster upgrade`", "keys", lost)
 		return m, nil
 	}
