@@ -88,7 +88,7 @@ func (h *hearing) claim() Verdict {
 
 func (h *hearing) standing() Standing {
 	switch mark := h.marks[h.id]; {
-	case h.p.before(mark), h.isBlank() && mark.Number > 0 && h.m.Has(placement.Version9):
+	case h.p.before(mark), h.isBlank() && mark.Number > 0 && h.m.Has(withHolders):
 		return Old
 	case h.p.Void:
 		return Unproven
@@ -187,7 +187,7 @@ func (h *hearing) tooOld() string {
 		return fmt.Sprintf("this directory is an old copy of target %v, which last ran as %q at %s: start that one; %s",
 			h.id, h.mapped.Name, h.mapped.Addr.Address, remedy)
 	}
-	if remedy += ", which may lose the writes since the copy"; h.m.Has(placement.Version9) {
+	if remedy += ", which may lose the writes since the copy"; h.m.Has(withLostTargets) {
 		remedy = "if neither is possible, give it up with `rfs target lost`, after which it returns by itself"
 	}
 	t := h.m.Target(h.id)
