@@ -12,7 +12,6 @@ import (
 
 	"rfs"
 	"rfs/internal/base/pause"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/codec"
 	"rfs/raftmeta/internal/grouppb"
@@ -248,7 +247,7 @@ func (f *follower) copyNews(ctx context.Context, self *grouppb.Self, news *group
 		op.Blocks = entry.GetBlocks()
 	}
 	// The first group has missed this recovery if an earlier one had a later clock.
-	if !self.GetServes() && self.GetRecoveries() < entry.GetRecoveries() && have.Has(placement.Version9) {
+	if !self.GetServes() && self.GetRecoveries() < entry.GetRecoveries() && have.Has(withRecoveryCounts) {
 		op.Recoveries = entry.GetRecoveries() + 1
 	}
 	op.Serves = !self.GetServes() && sessions == 0 && op.GetRecoveries() == 0

@@ -266,7 +266,7 @@ func (p *Peers) command(ctx context.Context, group uint32, cmd *grouppb.Command)
 // restore of a further group repeats them.
 func (p *Peers) stamp() *grouppb.Stamp {
 	era := p.State.Summary().Counters.NextMember
-	if p.State.Version() >= placement.Version9 {
+	if p.State.Version() >= withRecoveryCounts {
 		era |= uint64(p.view.Standing().Self.GetRecoveries()) << 32
 	}
 	return &grouppb.Stamp{From: p.Number, Era: era, Term: p.Term, Count: p.stamps.Add(1)}

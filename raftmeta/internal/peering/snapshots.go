@@ -7,7 +7,6 @@ import (
 
 	"rfs"
 	"rfs/internal/base/parallel"
-	"rfs/placement"
 	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/internal/route"
 	"rfs/raftmeta/metapb"
@@ -21,7 +20,7 @@ func (p *Peers) CountSnapshots(ctx context.Context, cmd *metapb.Command) {
 		return
 	}
 	op.Elsewhere = 0
-	if p.State.Version() < placement.Version9 || p.State.Policies().Of(rfs.RootInode).GetUserSnapshots() == 0 {
+	if p.State.Version() < withSnapshotCounts || p.State.Policies().Of(rfs.RootInode).GetUserSnapshots() == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTime/2)
