@@ -9,7 +9,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"rfs"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/internal/grouppb"
 	"rfs/raftmeta/metapb"
@@ -40,7 +39,7 @@ func (s *Service) Table(ctx context.Context) (*grouppb.Table, error) {
 	table := new(grouppb.Table)
 	rep, err := s.first.Query(ctx, &metapb.Query{Op: &metapb.Query_GetGroups{GetGroups: &metapb.GetGroups{}}}, 0)
 	if IsAnswer(err) && !errors.Is(err, rfs.ErrSessionLost) {
-		if m, mapErr := s.RefreshMap(ctx); mapErr == nil && !m.Has(placement.Version8) {
+		if m, mapErr := s.RefreshMap(ctx); mapErr == nil && !m.Has(withGroups) {
 			return table, nil
 		}
 	}

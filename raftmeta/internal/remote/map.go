@@ -70,7 +70,7 @@ func (s *Service) fetchMap(ctx context.Context, min rfs.Epoch) (*placement.Map, 
 		return s.maps.put(old), nil
 	}
 	q := &metapb.GetMap{Min: uint32(min)}
-	if old != nil && old.Has(placement.Version2) {
+	if old != nil && old.Has(withMapDifferences) {
 		q.Have = uint32(old.Epoch)
 	}
 	m, err := s.readMap(ctx, old, q, s.askMap)
