@@ -129,7 +129,7 @@ With several metadata groups, the command warns of each that would have no major
 			if end {
 				return confirm(c, err, "the maintenance of node %s has ended", n.Name)
 			}
-			if err == nil && m.Has(placement.Version8) {
+			if err == nil && m.Has(withRaftGroups) {
 				admin.WarnOfGroups(ctx, c.ErrOrStderr(), cl, n.Addr)
 			}
 			return confirm(c, err, "the data of node %s is not rebuilt before %s", n.Name, time.Now().Add(length).Format(time.DateTime))

@@ -14,7 +14,6 @@ import (
 	"rfs/cmd/internal/admin"
 	"rfs/internal/cli"
 	"rfs/internal/tree/exclude"
-	"rfs/placement"
 	"rfs/raftmeta/attr"
 )
 
@@ -100,7 +99,7 @@ func exemptions(c *cobra.Command, patterns []string, dir string) ([][]byte, erro
 func warnOfExemptions(ctx context.Context, c *cobra.Command, fs *admin.Files, dir string, stored [][]byte) {
 	for _, pattern := range stored {
 		warn := func(why string) { fmt.Fprintf(c.ErrOrStderr(), "rfs: warning: --exempt %q: %s\n", pattern, why) }
-		if exclude.NeedsVersion7(pattern) && !fs.Map().Has(placement.Version7) {
+		if exclude.NeedsVersion7(pattern) && !fs.Map().Has(withRsyncPatterns) {
 			warn("until the cluster has version 7, ** may count as *, and a path only from the top: run `rfs cluster upgrade`")
 		}
 		if pattern[0] != '/' {
