@@ -15,7 +15,7 @@
 // That order is needed because the other clients drop their pages when the targets get the write, and must find the
 // new bytes from then on.
 //
-// A file that is not attr.Shared.Bytewise copies whole stripes instead (older.go).
+// A file that is not attr.Shared.Bytewise copies whole stripes instead (earlier.go).
 //
 // Invariants:
 //   - Changes and copies go only to the file's own object.
