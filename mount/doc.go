@@ -64,6 +64,7 @@
 //	fs.go handles.go                 the state that all handlers share; open files and directories
 //	request.go caller.go             a request's context; interrupts and killed callers
 //	errno.go usage.go                errors as errno; counters by user and operation
+//	earlier.go                       what only earlier cluster versions need
 //	spaces.go                        the job for which a request counts
 //	limited.go debts.go              where a request waits for a limit
 //
