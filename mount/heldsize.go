@@ -11,8 +11,8 @@ import (
 
 // The kernel applies the reply to a SETATTR or LINK whatever has come in between. A larger size in it would expose the
 // padding of the last page (tails.go). A smaller one would undo what a concurrent stat(2) has reported, and cut mappings.
-// So while a shared file is open for reading, such a reply has the kernel's own size. The mount holds that size until the
-// kernel has applied the reply: stores wait, and the kernel ignores all other replies.
+// So while a shared file is open for reading, the mount raises the kernel's size by a store, and puts the kernel's own size
+// into the reply. It holds that size until the reply is applied: stores wait, and the kernel ignores all other replies.
 //
 // FUSE does not report when that is. So the reply's atime differs from the kernel's, by 1 ns if need be. The kernel
 // may not cache the reply, so only statx(2) with AT_STATX_DONT_SYNC shows that time.
@@ -51,8 +51,8 @@ func (fs *fileSystem) holdSize(ctx context.Context, a *attr.Attr) bool {
 		return false
 	}
 	defer k.close()
-	if told := fs.sizes.lastTold(a.Inode); k.isAtMost(told - 1) {
-		fs.raiseGuarded(ctx, k, told)
+	if newest := max(a.Size, fs.sizes.lastTold(a.Inode)); k.isAtMost(newest - 1) {
+		fs.raiseGuarded(ctx, k, newest)
 	}
 	t.storing.Lock()
 	st, err := k.stat()
