@@ -18,7 +18,10 @@ lint=("gcc:gcc libc6-dev:gcc glibc-devel" "py.numpy:python3-numpy:python3-numpy"
 slurm=("slurmctld:slurm-wlm:slurm-slurmctld slurm-slurmd" "munged:munge:munge")
 case $for_what in
 demo) ;;
-figures) need+=("curl:curl:curl" "gnuplot:gnuplot-nox:gnuplot" "mkfs.xfs:xfsprogs:xfsprogs") ;&
+figures)
+	need+=("curl:curl:curl" "gnuplot:gnuplot-nox:gnuplot" "mkfs.xfs:xfsprogs:xfsprogs" "glusterd:glusterfs-server:glusterfs-server"
+		"mfsmaster:moosefs-master:moosefs-master" "mfschunkserver:moosefs-chunkserver:moosefs-chunkserver" "mfsmount:moosefs-client:moosefs-client")
+	;&
 bench) need+=("fio:fio:fio") ;;
 programs) # Debian has no pyarrow
 	need+=("py.numpy:python3-numpy:python3-numpy" "py.h5py:python3-h5py:python3-h5py" "py.netCDF4:python3-netcdf4:python3-netcdf4"
@@ -99,7 +102,8 @@ if [ ${#debs[@]} -gt 0 ]; then
 		export DEBIAN_FRONTEND=noninteractive
 		$sudo apt-get -qq update </dev/null
 		$sudo apt-get -qq -y $keep --no-install-recommends install "${debs[@]}" </dev/null >/dev/null
-		for pair in prometheus:prometheus openssh-server:ssh; do # these packages start a server that nobody has asked for: the tests start their own
+		# These packages start a server that nobody has asked for: the tests start their own.
+		for pair in prometheus:prometheus openssh-server:ssh glusterfs-server:glusterd moosefs-master:moosefs-master moosefs-chunkserver:moosefs-chunkserver; do
 			if [[ " ${debs[*]} " == *" ${pair%:*} "* ]]; then $sudo systemctl disable --now "${pair#*:}" >/dev/null 2>&1 || true; fi
 		done
 	else
