@@ -153,7 +153,7 @@ func TestASyncedEndKeepsWhatOthersAppend(t *testing.T) {
 
 // One thread stores into the last page and starts its write-back, while another extends the file or learns its size.
 func TestGrowthBesideWriteBacksKeepsWhatOthersAppend(t *testing.T) {
-	const old, appended, size, rounds = 100, 2000, 3000, 40
+	const old, appended, size, rounds = 100, 2000, 3000, 60
 	withAllWrites(t, func(t *testing.T, a, b string) {
 		for round := range rounds {
 			name := fmt.Sprint("/", round)
@@ -171,7 +171,7 @@ func TestGrowthBesideWriteBacksKeepsWhatOthersAppend(t *testing.T) {
 				want[0]++
 				failed = errors.Join(failed, unix.SyncFileRange(fd, 0, 0, unix.SYNC_FILE_RANGE_WRITE))
 			}
-			for range round % 3 {
+			for range round / 6 % 3 {
 				store()
 			}
 			storing.Go(func() {
@@ -180,7 +180,8 @@ func TestGrowthBesideWriteBacksKeepsWhatOthersAppend(t *testing.T) {
 				}
 			})
 			var err error
-			switch round % 4 {
+			end := size
+			switch round % 6 {
 			case 0:
 				err = unix.Ftruncate(fd, size)
 			case 1:
@@ -188,11 +189,18 @@ func TestGrowthBesideWriteBacksKeepsWhatOthersAppend(t *testing.T) {
 			case 2:
 				err = write(fd, []byte{0}, size-1)
 			case 3:
-				err, want = unix.Fstat(fd, new(unix.Stat_t)), want[:old+appended]
+				err, end = unix.Fstat(fd, new(unix.Stat_t)), old+appended
+			case 4:
+				end = old + appended
+				err = unix.Ftruncate(fd, int64(end))
+			case 5:
+				end += os.Getpagesize()
+				err = unix.Ftruncate(fd, int64(end))
 			}
 			done.Store(true)
 			storing.Wait()
-			clear(m[appended:len(want)]) // these zeros are the program's own
+			want = append(want, make([]byte, os.Getpagesize())...)[:end]
+			clear(m[appended:min(end, size)]) // these zeros are the program's own
 			clear(want[appended:])
 			check(t, errors.Join(err, failed, unix.Msync(m, unix.MS_SYNC), same(b+name, want, name)))
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 
 	"rfs"
 	"rfs/internal/base/pause"
@@ -17,10 +18,10 @@ import (
 // The mount ignores zeros there from before the size grows until that page is gone. It must be gone before the call
 // returns, since the program may then store zeros of its own:
 //
-//	SETATTR, GETATTR, LINK, CREATE   the kernel drops all pages when it takes the size
-//	fallocate, a write, a copy       the mount raises the size and drops the page before it answers
-//	a GETATTR that may be ignored    likewise (repeat.go)
-//	LOOKUP                           the mount makes the kernel ignore the size (hideTail)
+//	a truncation, GETATTR, LINK, CREATE   the kernel drops all pages when it takes the size
+//	fallocate, a write, a copy, chmod     the mount raises the size and drops the page before it answers
+//	a GETATTR that may be ignored         likewise (repeat.go)
+//	LOOKUP                                the mount makes the kernel ignore the size (hideTail)
 
 // A gap is the rest of the last page while the kernel's size grows.
 type gap struct {
@@ -89,11 +90,33 @@ func (fs *fileSystem) guardTruncation(ctx context.Context, f *keptFile, in *fuse
 	return func(truncated bool) {
 		fs.dropLastPages(ctx, f, int64(in.Size), lockedDrop) // a dirty page's drop keeps it locked until after the answer
 		if g != nil && truncated {
+			fs.skipGap(g, int64(in.Size))
 			fs.pages.closeGap(f, g, lowerTries)
 		} else if g != nil {
 			fs.pages.closeGap(f, g, 0)
 		}
 	}
+}
+
+// skipGap raises the kernel's size past a gap, just before the answer to a truncation to size.
+//
+// If that answer extends the last page, newer kernels clear the gap, at any time until the call returns. They can hit a
+// page that was read after the mount's drop, and its zeros look like the program's. The answer must still change the size,
+// since a truncation holds up write-backs, and so only the kernel can drop the page in time. So if the file ends in
+// the gap's page, the kernel gets one byte too many, which the answer takes back.
+func (fs *fileSystem) skipGap(g *gap, size int64) {
+	end := g.off + g.n
+	if size <= end {
+		end = size + 1
+	}
+	stored := fs.sizes.beginStore(g.ino)
+	fs.relieve()
+	go func() { // the page may stay locked until after the answer
+		fs.sizes.store(uint64(g.ino), end-1)
+		stored()
+		fs.finishStore(g.ino, end)
+	}()
+	g.kernel.awaitApplied(func(st *unix.Statx_t) bool { return int64(st.Size) >= end })
 }
 
 // guardChange is called before the answer to any other SETATTR, as from chmod(2). The kernel treats a larger size in it
@@ -103,9 +126,8 @@ func (fs *fileSystem) guardChange(ctx context.Context, a *attr.Attr) {
 	if f == nil || f.mappable.Load() == 0 || !mayExceed(a.Size, fs.sizes.lowest(a.Inode)) {
 		return
 	}
-	if g := fs.findGap(ctx, fs.mappableHandle(f), a.Size); g != nil {
-		f.cleared.gap.Store(g)
-		defer fs.pages.closeGap(f, g, lowerTries)
+	if h := fs.mappableHandle(f); h != nil {
+		fs.guardExtension(ctx, h, a.Size, noPageLocks)
 	}
 	fs.dropLastPages(ctx, f, a.Size, lockedDrop)
 }

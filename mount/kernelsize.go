@@ -131,7 +131,7 @@ func (k *kernelSize) lowerTo(ctx context.Context, end int64, wait time.Duration)
 // raiseTo raises a smaller size to end, and reports whether so many tries were enough. It uses no reply: the kernel
 // would clear the rest of the last page some time later, when a READ may have filled it and the size may have grown.
 //
-// A local truncation has to give the kernel its size itself, since that size ends the guard of its gap (gaps.go).
+// A local truncation has to give the kernel its size itself, since only then the kernel drops the gap's page (gaps.go).
 func (k *kernelSize) raiseTo(ctx context.Context, end int64, tries int) bool {
 	isLow := func() bool { return k.isAtMost(min(end, k.f.Size()) - 1) }
 	isCutting := func() bool { return k.isAtMost(k.fs.sizes.lastCut(k.own.ino) - 1) }

@@ -32,7 +32,7 @@ type toldSize struct {
 	toldFile
 	other toldFile
 
-	storing     sync.RWMutex // held shared by storeLast, and exclusively to keep it away
+	storing     sync.RWMutex // held shared by a store, and exclusively to keep it away
 	holds       atomic.Int32 // see heldsize.go
 	truncations atomic.Int32 // truncations on this node that are under way
 }
@@ -252,15 +252,20 @@ func (s *sizes) lastCut(ino rfs.InodeID) int64 {
 	return t.cut
 }
 
-// storeLast raises the size beyond off, unless that could undo a truncation. It reports whether it did.
-func (s *sizes) storeLast(ino rfs.InodeID, off int64, size func() int64) bool {
+// beginStore makes new truncations wait until end is called, or for crowdTime. A store raises the size at once. It then
+// waits for its page, whose write-back a truncation holds up.
+func (s *sizes) beginStore(ino rfs.InodeID) (end func()) {
 	t := s.entry(ino)
 	t.storing.RLock()
 	unlock := sync.OnceFunc(t.storing.RUnlock)
-	defer unlock()
-	// The store raises the size at once. It then waits for its page, whose write-back a truncation holds up.
-	defer time.AfterFunc(crowdTime, unlock).Stop()
-	if t.truncations.Load() > 0 || size() <= off {
+	timer := time.AfterFunc(crowdTime, unlock)
+	return func() { timer.Stop(); unlock() }
+}
+
+// storeLast raises the size beyond off, unless that could undo a truncation. It reports whether it did.
+func (s *sizes) storeLast(ino rfs.InodeID, off int64, size func() int64) bool {
+	defer s.beginStore(ino)()
+	if s.entry(ino).truncations.Load() > 0 || size() <= off {
 		return false
 	}
 	s.store(uint64(ino), off)
@@ -282,9 +287,13 @@ func (fs *fileSystem) raiseSize(ctx context.Context, a *attr.Attr) error {
 // storeSize raises the kernel's size to end, unless the file's size is lower by now.
 func (fs *fileSystem) storeSize(ino rfs.InodeID, end int64, size func() int64) {
 	fs.relieve() // the kernel may wait for a READ of that page
-	if end == 0 || !fs.sizes.storeLast(ino, end-1, size) {
-		return
+	if end > 0 && fs.sizes.storeLast(ino, end-1, size) {
+		fs.finishStore(ino, end)
 	}
+}
+
+// finishStore is called when a store has raised the kernel's size to end.
+func (fs *fileSystem) finishStore(ino rfs.InodeID, end int64) {
 	if fs.buffering(ino) == nil { // a drop makes the kernel ignore the reply, also one with a lower size
 		fs.pages.drop(uint64(ino), end-1, 1) // the store may have left an empty page
 	}
