@@ -109,14 +109,20 @@ func (fs *fileSystem) skipGap(g *gap, size int64) {
 	if size <= end {
 		end = size + 1
 	}
-	stored := fs.sizes.beginStore(g.ino)
 	fs.relieve()
 	go func() { // the page may stay locked until after the answer
 		fs.sizes.store(uint64(g.ino), end-1)
-		stored()
 		fs.finishStore(g.ino, end)
 	}()
 	g.kernel.awaitApplied(func(st *unix.Statx_t) bool { return int64(st.Size) >= end })
+
+	// The answer would undo a larger size, so other stores stay suspended until the kernel has applied it.
+	truncations := &fs.sizes.entry(g.ino).truncations
+	truncations.Add(1)
+	g.kernel.calls.Go(func() {
+		defer truncations.Add(-1)
+		g.kernel.awaitApplied(func(st *unix.Statx_t) bool { return int64(st.Size) != end })
+	})
 }
 
 // guardChange is called before the answer to any other SETATTR, as from chmod(2). The kernel treats a larger size in it

@@ -32,7 +32,7 @@ type toldSize struct {
 	toldFile
 	other toldFile
 
-	storing     sync.RWMutex // held shared by a store, and exclusively to keep it away
+	storing     sync.RWMutex // held shared by storeLast, and exclusively to keep it away
 	holds       atomic.Int32 // see heldsize.go
 	truncations atomic.Int32 // truncations on this node that are under way
 }
@@ -252,20 +252,15 @@ func (s *sizes) lastCut(ino rfs.InodeID) int64 {
 	return t.cut
 }
 
-// beginStore makes new truncations wait until end is called, or for crowdTime. A store raises the size at once. It then
-// waits for its page, whose write-back a truncation holds up.
-func (s *sizes) beginStore(ino rfs.InodeID) (end func()) {
+// storeLast raises the size beyond off, unless that could undo a truncation. It reports whether it did.
+func (s *sizes) storeLast(ino rfs.InodeID, off int64, size func() int64) bool {
 	t := s.entry(ino)
 	t.storing.RLock()
 	unlock := sync.OnceFunc(t.storing.RUnlock)
-	timer := time.AfterFunc(crowdTime, unlock)
-	return func() { timer.Stop(); unlock() }
-}
-
-// storeLast raises the size beyond off, unless that could undo a truncation. It reports whether it did.
-func (s *sizes) storeLast(ino rfs.InodeID, off int64, size func() int64) bool {
-	defer s.beginStore(ino)()
-	if s.entry(ino).truncations.Load() > 0 || size() <= off {
+	defer unlock()
+	// The store raises the size at once. It then waits for its page, whose write-back a truncation holds up.
+	defer time.AfterFunc(crowdTime, unlock).Stop()
+	if t.truncations.Load() > 0 || size() <= off {
 		return false
 	}
 	s.store(uint64(ino), off)
