@@ -135,7 +135,16 @@ func (fs *fileSystem) guardChange(ctx context.Context, a *attr.Attr) {
 	if h := fs.mappableHandle(f); h != nil {
 		fs.guardExtension(ctx, h, a.Size, noPageLocks)
 	}
-	fs.dropLastPages(ctx, f, a.Size, lockedDrop)
+	if !f.last.isEmpty() && fs.mayRaise(ctx, a) { // such a page may be the buffer of a direct read (pins.go)
+		fs.dropLastPages(ctx, f, a.Size, lockedDrop)
+	}
+}
+
+// mayRaise reports whether the size in a is above the kernel's, or the mount cannot tell.
+func (fs *fileSystem) mayRaise(ctx context.Context, a *attr.Attr) bool {
+	k := fs.openKernelSize(ctx, nil, a.Inode, a.Size)
+	defer k.close()
+	return k == nil || k.isAtMost(a.Size-1)
 }
 
 // noPageLocks is the result of lockedFrom for a call that locks no page.

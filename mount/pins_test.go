@@ -250,3 +250,20 @@ func TestWorkersMergeIntoAMapping(t *testing.T) {
 	}
 	t.Cleanup(func() { check(t, same(b+"/out", want, "the merged file")) })
 }
+
+// Only a page beyond the kernel's size has to go. Any other may be the buffer of a direct read.
+func TestChmodKeepsTheMappedPagesOfALoneNode(t *testing.T) {
+	a, _ := two(t)
+	page := os.Getpagesize()
+	fd := open(t, create(t, a+"/f", random(1, 2*page)...), unix.O_RDWR)
+	m, want := mapShared(t, fd, 2*page), random(2, 2*page)
+	check(t, newSlowFile(t).read(m, want, func() {
+		check(t, unix.Fchmod(fd, 0o640))
+		if old := random(1, 2*page); !bytes.Equal(m, old) {
+			t.Errorf("during the call, the mapping differs at %d", differ(m, old))
+		}
+	}))
+	if !bytes.Equal(m, want) {
+		t.Errorf("the mapping differs at %d", differ(m, want))
+	}
+}
