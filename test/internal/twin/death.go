@@ -19,6 +19,17 @@ func (g *generator) addDeath(who string) {
 	g.addFor(judge, pick(g, "crash", "kill"), who, g.IntN(pick(g, 300, 3000, 3000, 30000)))
 }
 
+// crashedBy returns the mounts that the steps crash.
+func crashedBy(steps []Step) map[int]bool {
+	crashed := map[int]bool{}
+	for _, s := range steps {
+		if s.Who == judge && s.Call == "crash" {
+			crashed[mountOf(s.program())] = true
+		}
+	}
+	return crashed
+}
+
 // doom schedules the death that a kill or crash step describes.
 func (r *run) doom(s Step) (*death, error) {
 	p, err := r.program(programKey{who: s.Args[0]})

@@ -56,9 +56,10 @@ type run struct {
 	left     [mounts]time.Time // when the turn passed from each mount to another, or to a gateway
 	watchdog *time.Timer       // kills the mounts if a step does not end
 	stuck    atomic.Bool
-	grouped  bool  // the script has made borders
-	calm     bool  // the script makes no mount fail
-	refused  error // of the upgrades
+	grouped  bool         // the script has made borders
+	calm     bool         // the script's kind is not about failures
+	crashed  map[int]bool // the mounts that a step crashes
+	refused  error        // of the upgrades
 
 	transport http.Transport         // to the gateways
 	meant     map[string]string      // the bytes that each ETag stood for
@@ -87,6 +88,7 @@ func (s *Site) Run(script Script) (Mechanisms, error) {
 	r := &run{site: s, name: fmt.Sprint("run", s.serial), ids: ids(s.serial * 10000), programs: map[programKey]*program{}, used: Mechanisms{}, kept: map[int]tree{}, mounts: map[int]*mount{},
 		meant: map[string]string{}, put: map[twinVersion]string{}, keys: map[bool]*credentials.Credentials{}}
 	r.calm = !slices.Contains([]string{"away", "crash", "power"}, script.Kind)
+	r.crashed = crashedBy(script.Steps)
 	r.watchdog = time.AfterFunc(patience, func() {
 		r.stuck.Store(true)
 		for _, m := range r.allMounts() {
@@ -177,7 +179,7 @@ func (r *run) start(i int) (*mount, error) {
 		return nil, err
 	}
 	m, err := r.site.mount(options, r.calm && r.site.Kills)
-	if err == nil && r.calm && r.site.Upgrades {
+	if err == nil && r.calm && r.site.Upgrades && !r.crashed[i] { // a crash kills only the first process
 		m.endUpgrades = r.site.keepUpgrading(m)
 	}
 	return m, err

@@ -34,9 +34,9 @@ const (
 //	DIR/mnt/N    the mounts
 //	DIR/caches   their caches
 type Site struct {
-	// Upgrades has one new process after the other take each mount over, in the scripts in which no mount fails.
+	// Upgrades has one new process after the other take each mount over, unless the script may make that mount fail.
 	Upgrades bool
-	// Kills has the processes of mounts killed in these scripts, where programs take turns.
+	// Kills has the processes of mounts killed, in the scripts in which programs take turns and no mount fails.
 	Kills bool
 
 	bin, dir string
