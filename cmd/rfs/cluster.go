@@ -108,7 +108,8 @@ begin to rebuild the data of a target that is down for ten minutes (rebuild.afte
 where one more loss would lose data. Files stay in use during the maintenance, with less protection.
 
 The command can be repeated, and counts the time anew. "rfs status" shows how long the maintenance lasts.
-With several metadata groups, the command warns of each that would have no majority without the node.`,
+The command warns of each pool that could not be written without the node. With several metadata groups,
+it also warns of each that would have no majority.`,
 		Example: "  rfs node maintenance node3 --for 1h\n  rfs node maintenance node3 --end",
 		Args:    cli.Args(cobra.ExactArgs(1)), ValidArgsFunction: o.complete(inMap(nodeNames)),
 		PreRunE: func(*cobra.Command, []string) error {
@@ -129,10 +130,13 @@ With several metadata groups, the command warns of each that would have no major
 			if end {
 				return confirm(c, err, "the maintenance of node %s has ended", n.Name)
 			}
-			if err == nil && m.Has(withRaftGroups) {
+			if err != nil {
+				return err
+			}
+			if admin.WarnOfOutage(c.ErrOrStderr(), m, n); m.Has(withRaftGroups) {
 				admin.WarnOfGroups(ctx, c.ErrOrStderr(), cl, n.Addr)
 			}
-			return confirm(c, err, "the data of node %s is not rebuilt before %s", n.Name, time.Now().Add(length).Format(time.DateTime))
+			return confirm(c, nil, "the data of node %s is not rebuilt before %s", n.Name, time.Now().Add(length).Format(time.DateTime))
 		}),
 	}
 	c.Flags().Var(when.Until(&length), "for", "the maintenance lasts `TIME` at most, like 90m")
@@ -183,8 +187,8 @@ func newPoolCreate(o *options) *cobra.Command {
     replica:N   N copies; all targets but one may be lost
 
 The pool needs a target for each shard or copy. To survive the loss of a whole failure domain,
-such as a host, it needs as many domains, too. The scheme, --unit, --cell and --slots can never
-be changed.`,
+such as a host, it needs as many domains, too. The command warns if writes would wait while one node
+is down. The scheme, --unit, --cell and --slots can never be changed.`,
 		Example: "  rfs pool create default ec:4+2\n  rfs pool create small replica:3 --slots 64",
 		Args:    cli.Args(cobra.ExactArgs(2)),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -201,6 +205,7 @@ be changed.`,
 					n := len(m.Pool(id).Slots)
 					fmt.Fprintf(c.OutOrStdout(), "its %d slots suit up to %d targets; more targets fill less evenly (see --slots)\n",
 						n, max(n/placement.SlotsPerTarget, spec.Scheme.Width()))
+					admin.WarnOfFewNodes(c.ErrOrStderr(), m, m.Pool(id))
 				}
 				return nil
 			})(c, args)
