@@ -304,7 +304,7 @@ end
 local function failed(what, text)
 	text = text:gsub("^rfs: ", "") -- the program's errors have the prefix already
 	slurm.log_error("rfs: %s: %s", what, text)
-	return slurm.ERROR, "rfs: " .. text
+	return slurm.ERROR, "rfs: " .. text:gsub("%s*\n%s*", " ") -- squeue prints a job's reason in one row of its table
 end
 
 -- slurm_bb_job_process refuses a script with wrong directives when it is submitted.

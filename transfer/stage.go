@@ -120,7 +120,7 @@ func failure(failed []string) error {
 	if more := len(failed) - shown; more > 0 {
 		text += fmt.Sprintf("\n  and %d more", more)
 	}
-	return fmt.Errorf("%d files are not copied; the same command copies the rest:\n  %s", len(failed), text)
+	return fmt.Errorf("%d of the files could not be copied; the same command copies the rest:\n  %s", len(failed), text)
 }
 
 // stageCopy is a Staging under way.

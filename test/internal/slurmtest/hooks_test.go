@@ -234,6 +234,15 @@ func TestStatusTakesNoFlags(t *testing.T) {
 	s.wantCalls("rfs job ls", "rfs job show -- --help", "rfs job ls", "rfs job show -- --config=x")
 }
 
+func TestAReasonFitsIntoARowOfSqueue(t *testing.T) {
+	s := newSite(t)
+	s.write("job", "#RFS stage_in source=/a destination=d")
+	s.program("rfs", `printf 'rfs: 2 have failed:\n  a\n  b\n' >&2; exit 1`)
+	if text, ok := s.hook(`data_in("7", "job")`); ok || text != "rfs: 2 have failed: a b" {
+		t.Errorf("the hook says %q, and has succeeded: %v", text, ok)
+	}
+}
+
 func TestResultsThatWereNotCopiedStay(t *testing.T) {
 	s := newSite(t)
 	s.write("job", "#RFS stage_out source=a destination=/b")
