@@ -114,7 +114,8 @@ without another valid key are cut off until they get one. To find these machines
 			if err := id.Replace(args[0]); err != nil {
 				return err
 			}
-			fmt.Fprintf(c.OutOrStdout(), "key %[2]s is removed from %[1]s: copy the file to all machines that have it\n", args[0], args[1])
+			fmt.Fprintf(c.OutOrStdout(), "key %[2]s is removed from %[1]s: copy the file to all machines with a member key, "+
+				"and give others only what `rfsd cluster key export --role` writes\n", args[0], args[1])
 			return nil
 		}),
 	}
