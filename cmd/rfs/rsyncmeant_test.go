@@ -70,6 +70,7 @@ var differences = []difference{
 		isJournal := func(path string, _ treetest.Facts) bool { return strings.HasPrefix(path, "/.rfs-staging.") }
 		if maps.DeleteFunc(x.want, isJournal); x.fails {
 			maps.DeleteFunc(x.got, isJournal)
+			x.keepDir("")
 		}
 	}},
 	{name: "the destination's own hard links", amend: (*trial).loosenOwnLinks},
