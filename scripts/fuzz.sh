@@ -21,7 +21,7 @@ for dir in ${dirs:?this share has no package}; do
 		"$tmp/test" -test.run '^$' -test.fuzz "^$name\$" -test.fuzztime "$fuzztime" -test.fuzzminimizetime 1x \
 			-test.fuzzcachedir "$root/.cache/fuzz/$dir" -test.timeout 30m 2>&1 | tee "$tmp/out" | sed -un '/^fuzz: elapsed/p' ||
 			over || {
-			grep -v '^fuzz: elapsed' "$tmp/out"
+			grep -av '^fuzz: elapsed' "$tmp/out"
 			exit 1
 		}
 	done
