@@ -68,6 +68,9 @@ func FuzzValues(f *testing.F) {
 	valuetest.Fuzz(f, values, func(t *testing.T, b []byte) {
 		if n, err := DecodeNode(7, b); err == nil {
 			again, err := DecodeNode(7, n.Encode())
+			if n.Ext.Dir == n.Parent { // 0 means the same, and takes no bytes
+				n.Ext.Dir = 0
+			}
 			if err != nil || !reflect.DeepEqual(n, again) {
 				t.Errorf("inode %+v becomes %+v, %v", n, again, err)
 			}
