@@ -18,8 +18,9 @@ func WarnOfOutage(w io.Writer, m *placement.Map, n *placement.Node) {
 
 // WarnOfFewNodes warns if a new pool could not be written while one node is down. It names the first such node.
 func WarnOfFewNodes(w io.Writer, m *placement.Map, p *placement.Pool) {
+	crowded := crowdedNodes(m, p)
 	for i := range m.Nodes {
-		if n := &m.Nodes[i]; holdsSeveral(m, p, n.ID) {
+		if n := &m.Nodes[i]; crowded[n.ID] {
 			if down := withNodeDown(m, n.ID); warnOfBlocked(w, down, down.Pool(p.ID), n) {
 				return
 			}
@@ -27,36 +28,30 @@ func WarnOfFewNodes(w io.Writer, m *placement.Map, p *placement.Pool) {
 	}
 }
 
-// holdsSeveral reports whether a node has two members of one slot. A pool with parity can do without any other node.
-func holdsSeveral(m *placement.Map, p *placement.Pool, node rfs.NodeID) bool {
-	ids := targetsOn(m, node)
+// crowdedNodes returns the nodes that have several members of one slot. A pool with parity can do without any other.
+func crowdedNodes(m *placement.Map, p *placement.Pool) map[rfs.NodeID]bool {
+	crowded, inSlot := map[rfs.NodeID]bool{}, map[rfs.NodeID]bool{}
 	for i := range p.Slots {
-		held := 0
-		for _, id := range ids {
-			if p.Slots[i].Index(id) >= 0 {
-				held++
+		clear(inSlot)
+		for _, id := range p.Slots[i].Members {
+			if n := m.NodeOf(id); n != nil {
+				crowded[n.ID], inSlot[n.ID] = crowded[n.ID] || inSlot[n.ID], true
 			}
 		}
-		if held > 1 {
-			return true
-		}
 	}
-	return false
+	return crowded
 }
 
 // withNodeDown returns the map as the service would change it if a node stopped: spare targets have stepped in.
 func withNodeDown(m *placement.Map, node rfs.NodeID) *placement.Map {
-	down, _ := placement.SetTargetState(m, placement.Down, targetsOn(m, node)...) // it fails only for unknown targets
-	return placement.Relieve(down)
-}
-
-func targetsOn(m *placement.Map, node rfs.NodeID) (ids []rfs.TargetID) {
+	var ids []rfs.TargetID
 	for i := range m.Targets {
 		if t := &m.Targets[i]; t.Node == node {
 			ids = append(ids, t.ID)
 		}
 	}
-	return ids
+	down, _ := placement.SetTargetState(m, placement.Down, ids...) // it fails only for unknown targets
+	return placement.Relieve(down)
 }
 
 // warnOfBlocked warns if a pool has slots that cannot be written in a map without the node, and reports whether it has.
