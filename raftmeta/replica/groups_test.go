@@ -109,7 +109,8 @@ func fillOwn(ctx context.Context, cl *session.Client, in rfs.InodeID, user, thre
 func fileRate(t *testing.T, groups int, spread, delegated bool) (perSecond float64, shares string) {
 	const clients = 64
 	threads, files := 8, max(256, 128*groups) // in a shorter run, the start would count
-	if delegated { // the first file of a further group can wait 40 ms, while the first group is busy with its own
+	if delegated {
+		// The first file of a further group can wait 40 ms, while the first group is busy with its own.
 		threads, files = 1, max(2500, 1000*groups)
 	}
 	synctest.Test(t, func(t *testing.T) {
