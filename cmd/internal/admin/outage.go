@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"rfs"
+	"rfs/node/health"
 	"rfs/placement"
 )
 
@@ -28,7 +29,7 @@ func WarnOfFewNodes(w io.Writer, m *placement.Map, p *placement.Pool) {
 	}
 }
 
-// crowdedNodes returns the nodes that have several members of one slot. A pool with parity can do without any other.
+// crowdedNodes returns the nodes that have several members of one slot. Each pool can do without any other node.
 func crowdedNodes(m *placement.Map, p *placement.Pool) map[rfs.NodeID]bool {
 	crowded, inSlot := map[rfs.NodeID]bool{}, map[rfs.NodeID]bool{}
 	for i := range p.Slots {
@@ -56,12 +57,7 @@ func withNodeDown(m *placement.Map, node rfs.NodeID) *placement.Map {
 
 // warnOfBlocked warns if a pool has slots that cannot be written in a map without the node, and reports whether it has.
 func warnOfBlocked(w io.Writer, down *placement.Map, p *placement.Pool, n *placement.Node) bool {
-	blocked := 0
-	for i := range p.Slots {
-		if !down.CanWrite(p, &p.Slots[i]) {
-			blocked++
-		}
-	}
+	blocked := health.CountSlots(down, p).Blocked
 	if blocked > 0 {
 		fmt.Fprintf(w, "rfs: warning: pool %s (%v): %d of %d slots cannot be written while node %s is down: "+
 			"start the targets that are down, or add targets on other nodes\n", p.Name, p.Scheme, blocked, len(p.Slots), n.Name)
