@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path"
-	"slices"
 
 	"golang.org/x/sys/unix"
 )
@@ -80,9 +79,9 @@ func (c *caller) race(i int) error {
 
 // checkCrowds checks the files of all steps of crowds that have ended, and that no two crowds have won one race. docs/user/crashes.md: a mount that crashes may lose its last changes.
 func checkCrowds(t tree, steps []Step, outcomes []outcome) error {
-	winners := map[string]bool{}
+	winners, crashed := map[string]bool{}, crashedBy(steps)
 	for n, s := range steps {
-		if s.Call != "crowd" || outcomes[n].unsure || outcomes[n].Errno != "" || slices.ContainsFunc(steps, func(d Step) bool { return d.Call == "crash" && d.Args[0] == s.Who }) {
+		if s.Call != "crowd" || outcomes[n].unsure || outcomes[n].Errno != "" || crashed[mountOf(s.Who)] {
 			continue
 		}
 		for i := s.num(2); i < s.num(2)+crowdStep; i++ {
