@@ -631,3 +631,30 @@ func TestARenameChangesTheCtimeOfABorder(t *testing.T) {
 		}
 	})
 }
+
+// A lock that the first session kept any longer would be in the way of the third.
+func TestALockInAFurtherGroupOutlastsTwoDeathsInARow(t *testing.T) {
+	withGroups(t, func(t *testing.T, c *grouped) {
+		dead := c.session(attr.Events{})
+		res, err := dead.Create(c.Ctx(), c.born(dead, rfs.RootInode, 1), "f", attr.CreateSpec{Mode: 0o644})
+		metatest.OK(t, err)
+		f, lock := res.Attr.Inode, attr.LockSpec{Type: attr.WriteLock, Flock: true, Owner: 1}
+		other := c.session(attr.Events{})
+		wantError(t, "the first lock", dead.Lock(c.Ctx(), f, lock, false), nil)
+		wantError(t, "another client's lock", other.Lock(c.Ctx(), f, lock, false), rfs.ErrWouldBlock)
+		for range 2 {
+			next, id := c.session(attr.Events{}), dead.Session()
+			_, err := next.Map(c.Ctx(), 0) // it has the cluster's version
+			metatest.OK(t, err)
+			if locked, _, err := next.Adopt(c.Ctx(), f, false, []attr.LockSpec{lock}, []rfs.SessionID{id}); !locked {
+				t.Fatalf("the lock of session %d is lost: %v", id, err)
+			}
+			metatest.OK(t, next.EndKilled(c.Ctx(), id, dead.Nonce()))
+			dead = next
+		}
+		lock.Type = attr.Unlock
+		metatest.OK(t, dead.Lock(c.Ctx(), f, lock, false))
+		lock.Type = attr.WriteLock
+		wantError(t, "a lock after the successor's unlock", other.Lock(c.Ctx(), f, lock, false), nil)
+	})
+}

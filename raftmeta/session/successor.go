@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"rfs"
 	"rfs/internal/base/parallel"
+	"rfs/internal/base/pause"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/remote"
 	"rfs/raftmeta/internal/route"
 	"rfs/raftmeta/metapb"
 )
@@ -84,8 +87,9 @@ func (c *Client) Disown(ino rfs.InodeID) {
 	c.For(ino).backlog.Send(&metapb.Command{Time: time.Now().UnixNano(), Op: &metapb.Command_Close{Close: op}}, ino, nil)
 }
 
-// EndKilled ends the session of a process that has died, as if its lease were over. It fails if an admin has evicted that
-// session. Below cluster version 9 it leaves the end to the service.
+// EndKilled ends the session of a process that has died, as if its lease were over. It returns when that session has no
+// lock in any group that this client has used, and fails if an admin has evicted it. Below cluster version 9 it leaves the
+// end to the service.
 func (c *Client) EndKilled(ctx context.Context, id rfs.SessionID, nonce uint64) error {
 	if !c.service.Has(withSuccessors) {
 		return nil
@@ -95,5 +99,26 @@ func (c *Client) EndKilled(ctx context.Context, id rfs.SessionID, nonce uint64) 
 	if err == nil && c.wasEvicted(ctx, id) {
 		err = attr.ErrEvicted
 	}
+	if err == nil {
+		err = parallel.Each(c.groups.others(), route.MaxGroups, func(g *Client) error { return awaitUnlocked(ctx, g, id) })
+	}
 	return failed(err, "end session %d", id)
+}
+
+// awaitUnlocked returns when an ended session has no lock in a further group, which hears of the end only after the
+// targets. Until then such a lock is in the way of the successor's programs, and of the next successor.
+func awaitUnlocked(ctx context.Context, g *Client, id rfs.SessionID) error {
+	rest := pause.Growing{First: 50 * time.Millisecond, Last: time.Second}
+	for {
+		all, err := g.listSessions(ctx, false)
+		if errors.Is(err, remote.ErrGroupRemoved) {
+			return nil
+		}
+		if !slices.ContainsFunc(all, func(s attr.SessionInfo) bool { return s.ID == id && s.Locks > 0 }) {
+			return err
+		}
+		if !pause.For(ctx, rest.Next()) {
+			return context.Cause(ctx)
+		}
+	}
 }
