@@ -19,7 +19,7 @@ import (
 // predecessor still holds it. So a removed file stays, no other client gets a lock in between, and the predecessor can
 // go on if the successor fails. The methods in this file are meant for rfs's own mount.
 
-// passing is the part of session.Client that a successor needs.
+// passing is the part of session.Client that the successor of a process or of a session needs.
 type passing interface {
 	SettleAll(context.Context) error
 	InheritLock(ctx context.Context, ino rfs.InodeID, spec attr.LockSpec, from rfs.SessionID) error
@@ -29,6 +29,7 @@ type passing interface {
 	Adopt(ctx context.Context, ino rfs.InodeID, writes bool, held []attr.LockSpec, dead []rfs.SessionID) (locked, writer bool, err error)
 	Disown(rfs.InodeID)
 	EndKilled(ctx context.Context, id rfs.SessionID, nonce uint64) error
+	AwaitEnd(context.Context, rfs.InodeID, rfs.SessionID) error
 }
 
 // passedAtOnce is how many files are synced or opened concurrently, while all programs of the node wait.

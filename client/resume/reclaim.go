@@ -19,6 +19,7 @@ import (
 
 // A new session reclaims each file in these steps:
 //
+//	AwaitEnd    of the old session in the file's group, which would take the new one for another client
 //	reopen      each handle. Other clients drop their caches, as for any open
 //	relock      each lock, without waiting
 //	Untouched   ask the service whether others may have written or locked the file since the session expired.
@@ -130,14 +131,19 @@ func cutShort(ctx context.Context, err error) bool {
 }
 
 func (fs *FS) reclaim(ctx context.Context, c *client.FS, of *openFile) error {
-	if err := of.reopen(ctx, c); err != nil {
-		return err
-	}
 	fs.mu.Lock()
 	held := slices.Clone(of.locks)
 	fs.mu.Unlock()
 	if len(held) == 0 && !slices.ContainsFunc(of.handles, (*File).writes) {
-		return nil
+		return of.reopen(ctx, c)
+	}
+	if meta, ok := c.Meta().(passing); ok {
+		if err := persist(ctx, func() error { return meta.AwaitEnd(ctx, of.id, of.claim.session) }); cutShort(ctx, err) {
+			return err
+		}
+	}
+	if err := of.reopen(ctx, c); err != nil {
+		return err
 	}
 	refused := map[owner]bool{}
 	for i := range held {

@@ -85,6 +85,7 @@ type Client struct {
 	number        uint32        // of the Raft group
 	silent        atomic.Bool   // watches pass the group over (askPart)
 	certain       atomic.Uint32 // the forfeits up to this epoch have left no file of the group in doubt
+	lastEnded     atomic.Uint32 // the session whose end AwaitEnd has seen last
 
 	sess atomic.Pointer[session] // the most recently opened session; nil after CloseSession
 }

@@ -4,14 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"rfs"
 	"rfs/internal/base/parallel"
-	"rfs/internal/base/pause"
 	"rfs/raftmeta/attr"
-	"rfs/raftmeta/internal/remote"
 	"rfs/raftmeta/internal/route"
 	"rfs/raftmeta/metapb"
 )
@@ -100,25 +97,9 @@ func (c *Client) EndKilled(ctx context.Context, id rfs.SessionID, nonce uint64) 
 		err = attr.ErrEvicted
 	}
 	if err == nil {
-		err = parallel.Each(c.groups.others(), route.MaxGroups, func(g *Client) error { return awaitUnlocked(ctx, g, id) })
+		// Such a lock would be in the way of the successor's programs, and of the next successor.
+		hasLocks := func(s attr.SessionInfo) bool { return s.ID == id && s.Locks > 0 }
+		err = parallel.Each(c.groups.others(), route.MaxGroups, func(g *Client) error { return awaitNone(ctx, g, hasLocks) })
 	}
 	return failed(err, "end session %d", id)
-}
-
-// awaitUnlocked returns when an ended session has no lock in a further group, which hears of the end only after the
-// targets. Until then such a lock is in the way of the successor's programs, and of the next successor.
-func awaitUnlocked(ctx context.Context, g *Client, id rfs.SessionID) error {
-	rest := pause.Growing{First: 50 * time.Millisecond, Last: time.Second}
-	for {
-		all, err := g.listSessions(ctx, false)
-		if errors.Is(err, remote.ErrGroupRemoved) {
-			return nil
-		}
-		if !slices.ContainsFunc(all, func(s attr.SessionInfo) bool { return s.ID == id && s.Locks > 0 }) {
-			return err
-		}
-		if !pause.For(ctx, rest.Next()) {
-			return context.Cause(ctx)
-		}
-	}
 }
