@@ -12,6 +12,7 @@ import (
 	"rfs/client/internal/work"
 	"rfs/internal/base/zerocopy"
 	"rfs/internal/diskcache"
+	"rfs/internal/handover"
 )
 
 // This file has the reads through the cache on the node's disk. Package ondisk makes the keys.
@@ -24,6 +25,12 @@ func (fs *FS) UseDiskCache(s *diskcache.Store) {
 		fs.disk.LossesOf(&fs.env, p.ID)
 	}
 }
+
+// SeenLosses returns the state of the cache's wait after a loss. It is meant for rfs's own mount.
+func (fs *FS) SeenLosses() []handover.PoolLosses { return fs.disk.Seen() }
+
+// InheritLosses continues the wait that SeenLosses of another client describes. It is meant for rfs's own mount.
+func (fs *FS) InheritLosses(seen []handover.PoolLosses) { fs.disk.Inherit(&fs.env, seen) }
 
 // noteLosses records the pool's count of losses in a new handle. After another loss the handle bypasses the cache,
 // because its read-ahead may be from before that loss.

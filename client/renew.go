@@ -122,6 +122,7 @@ func (fs *FS) Renew(ctx context.Context) (*FS, error) {
 	next.keepAtimes.Store(fs.keepAtimes.Load())
 	next.onRecall.Store(fs.onRecall.Load())
 	next.disk.SetStore(fs.disk.Store())
+	next.InheritLosses(fs.SeenLosses())
 	next.ExpectRenewal()
 	fs.renewal.next.Store(next)
 	return next, nil

@@ -87,6 +87,7 @@ func (fs *FS) Export(ctx context.Context, files []*File) (x handover.Client, err
 		}
 		err = meta.SettleAll(ctx)
 		x = fs.describe(files)
+		x.Pools = c.SeenLosses()
 		x.Session, x.Nonce, x.Unreported = c.Session(), meta.Nonce(), slices.Concat(x.Unreported, lost, meta.Unreported())
 		return err
 	})
@@ -153,6 +154,7 @@ func specOf(l handover.Lock) attr.LockSpec {
 // Import opens and locks the files of another process's Export, and returns them in the same order. After an error they
 // can only be closed.
 func (fs *FS) Import(ctx context.Context, x *handover.Client) ([]*File, error) {
+	fs.term.Load().c.InheritLosses(x.Pools)
 	files := fs.Restore(x)
 	err := parallel.Each(files, passedAtOnce, func(f *File) error { return fs.pass(ctx, f.openFirst) })
 	if err == nil {

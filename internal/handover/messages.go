@@ -84,6 +84,14 @@ type Client struct {
 	Locks      []Lock
 	Unreported []rfs.InodeID // the next sync of these fails
 	Unheard    bool          // the next change anywhere fails
+	Pools      []PoolLosses  // for the cache on the node's disk
+}
+
+// PoolLosses says how often a pool has lost writes, and for how long the client has known that count.
+type PoolLosses struct {
+	Pool  rfs.PoolID
+	Count uint64
+	Age   time.Duration
 }
 
 // An Open is a handle of the client.

@@ -8,6 +8,7 @@ import (
 	"rfs"
 	"rfs/client/internal/env"
 	"rfs/internal/diskcache"
+	"rfs/internal/handover"
 	"rfs/placement"
 )
 
@@ -58,6 +59,31 @@ func (c *Cache) LossesOf(e *env.Env, id rfs.PoolID) Losses {
 		c.losses[id] = l
 	}
 	return l
+}
+
+// Seen returns the losses that the client has seen, for the Inherit of a client that takes its place.
+func (c *Cache) Seen() (all []handover.PoolLosses) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for id, l := range c.losses {
+		if l.count > 0 {
+			all = append(all, handover.PoolLosses{Pool: id, Count: l.count, Age: time.Since(l.since)})
+		}
+	}
+	return all
+}
+
+// Inherit continues the waits of another client instead of beginning them anew, except for pools with later losses.
+func (c *Cache) Inherit(e *env.Env, seen []handover.PoolLosses) {
+	for _, x := range seen {
+		c.LossesOf(e, x.Pool)
+		c.mu.Lock()
+		if l, ok := c.losses[x.Pool]; ok && l.count == x.Count && time.Since(l.since) < x.Age {
+			l.since = time.Now().Add(-x.Age)
+			c.losses[x.Pool] = l
+		}
+		c.mu.Unlock()
+	}
 }
 
 // Unsettled returns how much longer writers may resend lost bytes. It is not positive once that time is over.

@@ -65,3 +65,29 @@ func TestAChangeOrALossGivesNewKeys(t *testing.T) {
 		}
 	})
 }
+
+func TestASuccessorContinuesTheWaitAfterALoss(t *testing.T) {
+	parttest.Run(t, grant.Read, func(t *testing.T, f *parttest.File) {
+		_, c := start(f)
+		lose := func() {
+			f.Map.Epoch++
+			f.Map.Pool(f.Layout.Pool).Slots[0].Lost.End++
+		}
+		passOn := func(want time.Duration) {
+			t.Helper()
+			next := new(ondisk.Cache)
+			next.Inherit(f.Env, c.Seen())
+			if c = next; c.LossesOf(f.Env, f.Layout.Pool).Unsettled() != want {
+				t.Errorf("the successor waits for %v, want %v", c.LossesOf(f.Env, f.Layout.Pool).Unsettled(), want)
+			}
+			time.Sleep(20 * time.Second)
+		}
+		passOn(0)
+		lose()
+		passOn(time.Minute)
+		passOn(40 * time.Second)
+		passOn(20 * time.Second)
+		lose()
+		passOn(time.Minute)
+	})
+}
