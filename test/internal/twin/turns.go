@@ -2,6 +2,7 @@ package twin
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"slices"
@@ -29,7 +30,10 @@ func (r *run) byTurns(steps []Step) error {
 			return err
 		}
 		err := t.step(i, s)
-		if d, ok := errors.AsType[*Difference](err); !ok && err != nil || r.stuck.Load() {
+		if r.stuck.Load() {
+			return errors.Join(fmt.Errorf("step %d, %v", i+1, s), err)
+		}
+		if d, ok := errors.AsType[*Difference](err); !ok && err != nil {
 			return err
 		} else if ok {
 			if found = append(found, d); len(found) == maxDifferences {
