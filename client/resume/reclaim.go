@@ -19,7 +19,7 @@ import (
 
 // A new session reclaims each file in these steps:
 //
-//	AwaitEnd    of the old session in the file's group, which would take the new one for another client
+//	AwaitEnd    of the old sessions in the file's group, which would take the new one for another client
 //	reopen      each handle. Other clients drop their caches, as for any open
 //	relock      each lock, without waiting
 //	Untouched   ask the service whether others may have written or locked the file since the session expired.
@@ -39,7 +39,7 @@ type openFile struct {
 // A claim holds what a lost session left unfinished in a file. It is kept until a later session has reclaimed the
 // file.
 type claim struct {
-	session rfs.SessionID
+	sessions []rfs.SessionID // that one, and those that were lost while they reclaimed
 	client.Remains
 	done   chan struct{} // closed when the file is reclaimed
 	passed atomic.Bool   // a recall has stopped waiting for that
@@ -79,7 +79,7 @@ func (fs *FS) openFiles() []*openFile {
 // until the next term, so the set of handles cannot change.
 func (fs *FS) collect(old *client.FS) {
 	for _, of := range fs.openFiles() {
-		cl := &claim{session: old.Session(), done: make(chan struct{})}
+		cl := &claim{done: make(chan struct{})}
 		for _, f := range of.handles {
 			left := peek(f, (*client.File).Remains)
 			if left.Lost != nil && f.writes() {
@@ -93,6 +93,7 @@ func (fs *FS) collect(old *client.FS) {
 		}
 		fs.mu.Lock()
 		of.claim = cmp.Or(of.claim, cl)
+		of.claim.sessions = append(of.claim.sessions, old.Session())
 		fs.mu.Unlock()
 	}
 	unreported := old.Retire()
@@ -130,20 +131,39 @@ func cutShort(ctx context.Context, err error) bool {
 	return err != nil && (ctx.Err() != nil || errors.Is(err, rfs.ErrSessionLost))
 }
 
-func (fs *FS) reclaim(ctx context.Context, c *client.FS, of *openFile) error {
+// stakes returns the locks of a file, and whether it has locks or writers.
+func (fs *FS) stakes(of *openFile) (held []locks.Lock, has bool) {
 	fs.mu.Lock()
-	held := slices.Clone(of.locks)
-	fs.mu.Unlock()
-	if len(held) == 0 && !slices.ContainsFunc(of.handles, (*File).writes) {
-		return of.reopen(ctx, c)
+	defer fs.mu.Unlock()
+	return slices.Clone(of.locks), len(of.locks) > 0 || slices.ContainsFunc(of.handles, (*File).writes)
+}
+
+// awaitEnds returns when no lost session has the file. After any other error the reclaim finds out what is left.
+func (of *openFile) awaitEnds(ctx context.Context, c *client.FS) error {
+	meta, ok := c.Meta().(passing)
+	if !ok {
+		return nil
 	}
-	if meta, ok := c.Meta().(passing); ok {
-		if err := persist(ctx, func() error { return meta.AwaitEnd(ctx, of.id, of.claim.session) }); cutShort(ctx, err) {
+	for _, id := range of.claim.sessions {
+		if err := persist(ctx, func() error { return meta.AwaitEnd(ctx, of.id, id) }); cutShort(ctx, err) {
+			return err
+		}
+	}
+	return nil
+}
+
+func (fs *FS) reclaim(ctx context.Context, c *client.FS, of *openFile) error {
+	if _, has := fs.stakes(of); has {
+		if err := of.awaitEnds(ctx, c); err != nil {
 			return err
 		}
 	}
 	if err := of.reopen(ctx, c); err != nil {
 		return err
+	}
+	held, has := fs.stakes(of) // a program may have unlocked meanwhile
+	if !has {
+		return nil
 	}
 	refused := map[owner]bool{}
 	for i := range held {
@@ -156,7 +176,7 @@ func (fs *FS) reclaim(ctx context.Context, c *client.FS, of *openFile) error {
 	}
 	var spared attr.Uses
 	if err := persist(ctx, func() (err error) {
-		spared, err = c.Untouched(ctx, of.id, of.claim.session)
+		spared, err = c.Untouched(ctx, of.id, of.claim.sessions[0])
 		return err
 	}); cutShort(ctx, err) {
 		return err
@@ -259,7 +279,7 @@ func (of *openFile) checkUntouched(ctx context.Context, c *client.FS) error {
 	if !of.claim.passed.Load() {
 		return nil
 	}
-	spared, err := c.Untouched(ctx, of.id, of.claim.session)
+	spared, err := c.Untouched(ctx, of.id, of.claim.sessions[0])
 	if err == nil && spared&attr.UseWrite == 0 {
 		of.oldPages.Store(true)
 		return errTouched

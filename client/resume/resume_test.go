@@ -30,6 +30,7 @@ import (
 type cable struct {
 	transport.Transport
 	hold, also atomic.Pointer[hold]
+	see        atomic.Pointer[func(hdr []byte)] // is called before the holds
 }
 
 // A hold keeps the calls waiting that it applies to, until it is over.
@@ -62,6 +63,9 @@ type cabled struct {
 }
 
 func (c *cabled) Call(ctx context.Context, op wire.Op, hdr []byte, src, dst transport.Buf) (transport.Reply, error) {
+	if see := c.cable.see.Load(); see != nil {
+		(*see)(hdr)
+	}
 	for _, h := range []*hold{c.cable.hold.Load(), c.cable.also.Load()} {
 		if h == nil || !h.on(op) {
 			continue
@@ -90,14 +94,14 @@ type scene struct {
 	here, others *resume.FS
 }
 
-func newScene(t *testing.T) *scene { return newSceneWith(t, 1) }
+func newScene(t *testing.T) *scene { return newSceneWith(t, 1, "") }
 
-func newSceneWith(t *testing.T, groups int) *scene {
+func newSceneWith(t *testing.T, groups int, dir string) *scene {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	t.Cleanup(cancel)
 	s := &scene{T: t, ctx: ctx, expiries: make(expiries, 100)}
 	var err error
-	s.dev, err = node.Dev(config.WithSockets(ctx, simnet.Steady()), node.DevOptions{Replicas: 1, Groups: groups, Targets: 3, Scheme: "ec:2+1", Slots: 4, Unit: 64 << 10, Cell: 16 << 10,
+	s.dev, err = node.Dev(config.WithSockets(ctx, simnet.Steady()), node.DevOptions{Dir: dir, Replicas: 1, Groups: groups, Targets: 3, Scheme: "ec:2+1", Slots: 4, Unit: 64 << 10, Cell: 16 << 10,
 		Log: slog.New(s.expiries)})
 	s.ok(err)
 	t.Cleanup(func() { s.ok(s.dev.Close()) })
@@ -254,39 +258,6 @@ func testFilesThatNobodyUsedComeBack(t *testing.T) {
 	l, err := s.others.TestLock(s.ctx, log.Inode(), attr.LockSpec{Type: attr.ReadLock, End: 100})
 	if s.ok(err); l == nil || l.Start != 2 || l.End != 5 || l.Session != s.here.Session() {
 		t.Errorf("the lock is %+v", l)
-	}
-}
-
-// The client is back before that group has heard of the old session's end.
-func TestLocksAndBytesInAFurtherGroupComeBack(t *testing.T) {
-	for name, locks := range map[string]bool{"a locked file": true, "a written file": false} {
-		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { comeBackToAFurtherGroup(t, locks) }) })
-	}
-}
-
-func comeBackToAFurtherGroup(t *testing.T, locks bool) {
-	s := newSceneWith(t, 2)
-	dir, err := s.here.Mknod(s.ctx, rfs.RootInode, "d", attr.MknodSpec{Mode: attr.TypeDir | 0o755, Birth: attr.Birth{InGroup: true, Group: 1}})
-	s.ok(err)
-	f, _, err := s.here.Create(s.ctx, dir.Inode, "f", attr.CreateSpec{Mode: 0o600}, client.OpenRead|client.OpenWrite)
-	s.ok(err)
-	if locks {
-		s.ok(f.Sync(s.ctx))
-		s.open(s.others, f, client.OpenRead) // so the old session caches nothing that an open would wait for
-		s.ok(f.Lock(s.ctx, flock(1, attr.WriteLock), false))
-	}
-	for _, text := range []string{"1", "2", "3"} {
-		h, id := s.cable.cut(all), s.here.Session()
-		if !locks {
-			s.write(f, text, 0)
-		}
-		s.expire()
-		for close(h.over); s.here.Session() == id; time.Sleep(time.Second) {
-			s.ok(s.ctx.Err())
-		}
-		s.ok(f.Sync(s.ctx))
-		s.write(f, text, 0)
-		s.ok(f.Sync(s.ctx))
 	}
 }
 

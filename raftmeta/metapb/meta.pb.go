@@ -7980,7 +7980,8 @@ func (x *Openers) GetInode() uint64 {
 
 type ListSessions struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Fenced        bool                   `protobuf:"varint,1,opt,name=fenced,proto3" json:"fenced,omitempty"`
+	Fenced        bool                   `protobuf:"varint,1,opt,name=fenced,proto3" json:"fenced,omitempty"` // answer once every storage daemon refuses those that have ended
+	Only          uint32                 `protobuf:"varint,2,opt,name=only,proto3" json:"only,omitempty"`     // this session is enough. Releases before 0.5 list all
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8020,6 +8021,13 @@ func (x *ListSessions) GetFenced() bool {
 		return x.Fenced
 	}
 	return false
+}
+
+func (x *ListSessions) GetOnly() uint32 {
+	if x != nil {
+		return x.Only
+	}
+	return 0
 }
 
 type Heartbeat struct {
@@ -12923,9 +12931,10 @@ const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\x05pages\x18\x02 \x01(\bR\x05pages\x12\x14\n" +
 	"\x05keeps\x18\x03 \x01(\bR\x05keeps\"\x1f\n" +
 	"\aOpeners\x12\x14\n" +
-	"\x05inode\x18\x01 \x01(\x04R\x05inode\"&\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\":\n" +
 	"\fListSessions\x12\x16\n" +
-	"\x06fenced\x18\x01 \x01(\bR\x06fenced\"\xb0\x01\n" +
+	"\x06fenced\x18\x01 \x01(\bR\x06fenced\x12\x12\n" +
+	"\x04only\x18\x02 \x01(\rR\x04only\"\xb0\x01\n" +
 	"\tHeartbeat\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x122\n" +
 	"\atargets\x18\x02 \x03(\v2\x18.rfs.metapb.TargetReportR\atargets\x12\x1b\n" +

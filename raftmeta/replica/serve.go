@@ -411,6 +411,9 @@ func (r *Replica) listSessions(ctx context.Context, l *lead, op *metapb.ListSess
 	}) {
 		return l.pending()
 	}
+	if id := rfs.SessionID(op.GetOnly()); id != 0 {
+		return &metapb.Response{Sessions: r.st.SessionInfo(id)}
+	}
 	return &metapb.Response{Sessions: l.leases.contacts(r.st.SessionInfos()), Group: r.groupsMark()}
 }
 

@@ -85,7 +85,7 @@ type Client struct {
 	number        uint32        // of the Raft group
 	silent        atomic.Bool   // watches pass the group over (askPart)
 	certain       atomic.Uint32 // the forfeits up to this epoch have left no file of the group in doubt
-	lastEnded     atomic.Uint32 // the session whose end AwaitEnd has seen last
+	ends          ends
 
 	sess atomic.Pointer[session] // the most recently opened session; nil after CloseSession
 }
@@ -104,6 +104,7 @@ func NewClient(cfg Config) (*Client, error) {
 // connect makes the parts that each Raft group needs. to says which group.
 func (c *Client) connect(to remote.Config) {
 	cfg := &c.cfg
+	c.ends = newEnds()
 	to.Transport, to.Arena, to.Log, to.Timeout = cfg.Transport, cfg.Arena, c.log, cfg.Timeout
 	c.service = remote.New(to)
 	c.names, c.backlog = dircache.New(c.service, dircache.Config{

@@ -84,9 +84,9 @@ func (c *Client) Disown(ino rfs.InodeID) {
 	c.For(ino).backlog.Send(&metapb.Command{Time: time.Now().UnixNano(), Op: &metapb.Command_Close{Close: op}}, ino, nil)
 }
 
-// EndKilled ends the session of a process that has died, as if its lease were over. It returns when that session has no
-// lock in any group that this client has used, and fails if an admin has evicted it. Below cluster version 9 it leaves the
-// end to the service.
+// EndKilled ends the session of a process that has died, as if its lease were over. It returns when that session locks
+// and writes nothing in any group that this client has used, and fails if an admin has evicted it. Below cluster version 9
+// it leaves the end to the service.
 func (c *Client) EndKilled(ctx context.Context, id rfs.SessionID, nonce uint64) error {
 	if !c.service.Has(withSuccessors) {
 		return nil
@@ -97,9 +97,9 @@ func (c *Client) EndKilled(ctx context.Context, id rfs.SessionID, nonce uint64) 
 		err = attr.ErrEvicted
 	}
 	if err == nil {
-		// Such a lock would be in the way of the successor's programs, and of the next successor.
-		hasLocks := func(s attr.SessionInfo) bool { return s.ID == id && s.Locks > 0 }
-		err = parallel.Each(c.groups.others(), route.MaxGroups, func(g *Client) error { return awaitNone(ctx, g, hasLocks) })
+		// Its locks would keep programs and the next successor out, and only its end recovers the sizes of its files.
+		isInTheWay := func(s *metapb.SessionInfo) bool { return s.GetLocks() > 0 || s.GetWriting() > 0 }
+		err = parallel.Each(c.groups.others(), route.MaxGroups, func(g *Client) error { return awaitRelease(ctx, g, id, isInTheWay) })
 	}
 	return failed(err, "end session %d", id)
 }

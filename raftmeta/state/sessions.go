@@ -37,6 +37,9 @@ func (s *Machine) Delegations(id rfs.SessionID, ino rfs.InodeID) (gs []Grant, in
 // SessionInfos returns all sessions, with the numbers of their open files, directories and locks.
 func (s *Machine) SessionInfos() (out []*metapb.SessionInfo) { return s.m.SessionInfos() }
 
+// SessionInfo is SessionInfos for one session, whose waits count as locks.
+func (s *Machine) SessionInfo(id rfs.SessionID) []*metapb.SessionInfo { return s.m.SessionInfo(id) }
+
 // Answered reports whether a command was applied already.
 func (s *Machine) Answered(k RequestID) bool { return s.m.Answers.Answered(k) }
 

@@ -12,6 +12,7 @@ import (
 	"rfs/raftmeta/state/internal/cluster"
 	"rfs/raftmeta/state/internal/grants"
 	"rfs/raftmeta/state/internal/jobs"
+	"rfs/raftmeta/state/internal/sessions"
 )
 
 // Questions that concern several parts. Each method takes the lock, and answers as of one applied index.
@@ -71,14 +72,28 @@ func (s *Machine) SessionInfos() (out []*metapb.SessionInfo) {
 	s.RLock()
 	waiting := s.FileLocks.OnlyWaiting()
 	for id, l := range s.Sessions.All() {
-		out = append(out, &metapb.SessionInfo{
-			Id: uint32(id), Name: l.Name, Locks: uint32(len(l.Locks) - waiting[id]),
-			Dirs: uint32(l.Holdings.Dirs), Files: uint32(l.Holdings.Files), Writing: uint32(l.Holdings.Writing),
-		})
+		out = append(out, infoOf(id, l, waiting[id]))
 	}
 	s.RUnlock()
 	slices.SortFunc(out, func(a, b *metapb.SessionInfo) int { return cmp.Compare(a.GetId(), b.GetId()) })
 	return out
+}
+
+// SessionInfo is SessionInfos for one session, whose waits count as locks. It takes the lock.
+func (s *Machine) SessionInfo(id rfs.SessionID) []*metapb.SessionInfo {
+	s.RLock()
+	defer s.RUnlock()
+	if l := s.Sessions.Live(id); l != nil {
+		return []*metapb.SessionInfo{infoOf(id, l, 0)}
+	}
+	return nil
+}
+
+func infoOf(id rfs.SessionID, l *sessions.Session, waiting int) *metapb.SessionInfo {
+	return &metapb.SessionInfo{
+		Id: uint32(id), Name: l.Name, Locks: uint32(len(l.Locks) - waiting),
+		Dirs: uint32(l.Holdings.Dirs), Files: uint32(l.Holdings.Files), Writing: uint32(l.Holdings.Writing),
+	}
 }
 
 // FullQuotas returns the quotas of which at least the fraction part is used. It returns the fullest first, and no more
