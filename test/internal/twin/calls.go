@@ -27,8 +27,8 @@ type caller struct {
 	local     bool
 	ids       ids
 	handles   map[string]*handle
-	way       *shortWay  // nil until it is used
-	requested chan error // receives the result of a pending lock request
+	way       *shortWay         // nil until it is used
+	requested chan func() error // receives the result of a pending lock request
 }
 
 // A handle is an open file. Scripts give it a name.

@@ -90,23 +90,30 @@ func (c *caller) lock() error {
 }
 
 // request waits in the background for the lock on one byte, and then unlocks both files. Timing decides which request
-// of a deadlock gets EDEADLK. So the victim does not fail, but appends a byte to a file that counts the victims.
+// of a deadlock gets EDEADLK. So the victim does not fail, but appends a byte to a file that counts the victims. It
+// leaves that to await, since a mount that is killed between two steps must have no change under way.
 func (c *caller) request() error {
 	wanted, off, held, victims := c.fd(0), c.num(1), c.fd(2), c.Args[3]
-	done := make(chan error, 1)
+	done := make(chan func() error, 1)
 	c.requested = done
 	go func() {
 		err := error(unix.EINTR)
 		for errors.Is(err, unix.EINTR) { // docs/user/posix.md: any signal ends the wait
 			err = unix.FcntlFlock(uintptr(wanted), unix.F_SETLKW, &unix.Flock_t{Type: unix.F_WRLCK, Start: int64(off), Len: 1})
 		}
-		if errors.Is(err, unix.EDEADLK) {
-			err = withFile(victims, unix.O_WRONLY|unix.O_APPEND, func(fd int) error { return writeAll(fd, []byte{1}) })
+		isVictim := errors.Is(err, unix.EDEADLK)
+		if isVictim {
+			err = nil
 		}
 		for _, fd := range []int{wanted, held} {
 			err = errors.Join(err, unix.FcntlFlock(uintptr(fd), unix.F_SETLK, &unix.Flock_t{Type: unix.F_UNLCK}))
 		}
-		done <- err
+		done <- func() error {
+			if err != nil || !isVictim {
+				return err
+			}
+			return withFile(victims, unix.O_WRONLY|unix.O_APPEND, func(fd int) error { return writeAll(fd, []byte{1}) })
+		}
 	}()
 	return nil
 }
@@ -118,8 +125,8 @@ func (c *caller) await() error {
 		return nil
 	}
 	select {
-	case err := <-done:
-		return err
+	case finish := <-done:
+		return finish()
 	case <-time.After(patience / 4):
 		return fmt.Errorf("the request still waits after %v", patience/4)
 	}
