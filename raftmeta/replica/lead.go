@@ -47,6 +47,7 @@ type lead struct {
 	loads    loads
 	flows    flows
 	history  history
+	expired  recentIDs // the sessions whose leases have run out under this leader
 	ways     ways
 	grants   grants
 	bars     bars
@@ -187,6 +188,7 @@ func (l *lead) endExpired(now time.Time) {
 		return
 	}
 	l.r.log.Warn("sessions expired", "sessions", ids)
+	l.expired.add(ids)
 	op := &metapb.EndSession{Sessions: ids, Expired: true, Silent: l.r.st.Map().Has(withSilentEnds)}
 	l.r.executeOwn(l.ctx, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: op}})
 }

@@ -211,39 +211,46 @@ func (ls *leases) contacts(all []*metapb.SessionInfo) []*metapb.SessionInfo {
 	return all
 }
 
+// recentIDs is a set of sessions that remembers at least the last maxRecent.
+type recentIDs struct {
+	mu            sync.Mutex
+	recent, older map[uint32]bool
+}
+
+const maxRecent = 1 << 16
+
+func (r *recentIDs) add(ids []uint32) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.recent == nil || len(r.recent) >= maxRecent {
+		r.recent, r.older = map[uint32]bool{}, r.recent
+	}
+	for _, id := range ids {
+		r.recent[id] = true
+	}
+}
+
+func (r *recentIDs) has(id uint32) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.recent[id] || r.older[id]
+}
+
 // evictions records the sessions that administrators have ended through this replica. Their clients are told of the
 // eviction, and do not open a new session. A client that reconnects to a different leader does open one, but reclaims
 // neither its unwritten bytes nor its locks (state.lapses).
-type evictions struct {
-	mu            sync.Mutex
-	recent, older map[uint32]struct{}
-}
-
-// maxEvictions is how many evictions a replica remembers at least.
-const maxEvictions = 1 << 16
+type evictions struct{ recentIDs }
 
 // note records an eviction before its command is proposed, so that each poll after the session's end learns of it.
 func (e *evictions) note(op *metapb.EndSession) {
-	if !op.GetExpired() {
-		return
-	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if e.recent == nil || len(e.recent) >= maxEvictions {
-		e.recent, e.older = map[uint32]struct{}{}, e.recent
-	}
-	for _, id := range op.GetSessions() {
-		e.recent[id] = struct{}{}
+	if op.GetExpired() {
+		e.add(op.GetSessions())
 	}
 }
 
 // refuse answers the poll of a session that has ended.
 func (e *evictions) refuse(id uint32) *metapb.Response {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	_, isNew := e.recent[id]
-	_, isOld := e.older[id]
-	if !isNew && !isOld {
+	if !e.has(id) {
 		return metapb.Refuse(wire.StatusSessionLost, "session %d ended: its lease was not renewed in time, or it was closed", id)
 	}
 	rep := metapb.Refuse(wire.StatusSessionLost, "session %d ended: an administrator evicted it", id)

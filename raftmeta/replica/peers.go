@@ -104,6 +104,9 @@ func (l *lead) Silent() []uint32 {
 // Expire implements peering.Leader.
 func (l *lead) Expire(ids []uint32) { l.leases.stopRenewing(ids) }
 
+// WasSilent implements peering.Leader.
+func (l *lead) WasSilent(id uint32) bool { return l.expired.has(id) && !l.r.evictions.has(id) }
+
 // RecallRoom implements peering.Leader.
 func (l *lead) RecallRoom(ctx context.Context, account rfs.InodeID) {
 	defer l.bars.recall(attr.SpareBytes(account))()

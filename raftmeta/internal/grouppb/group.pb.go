@@ -1360,6 +1360,7 @@ type News struct {
 	Starved       uint64                 `protobuf:"varint,10,opt,name=starved,proto3" json:"starved,omitempty"`      // rises when a write waits for space
 	Absent        []uint32               `protobuf:"varint,24,rep,packed,name=absent,proto3" json:"absent,omitempty"` // the further groups that have not reported lately
 	Freeing       bool                   `protobuf:"varint,25,opt,name=freeing,proto3" json:"freeing,omitempty"`      // the trash of some group will give space back
+	Final         []uint32               `protobuf:"varint,26,rep,packed,name=final,proto3" json:"final,omitempty"`   // those of ended that this leader has not seen expire: their clients reclaim nothing
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1476,6 +1477,13 @@ func (x *News) GetFreeing() bool {
 		return x.Freeing
 	}
 	return false
+}
+
+func (x *News) GetFinal() []uint32 {
+	if x != nil {
+		return x.Final
+	}
+	return nil
 }
 
 // Calls is a part of the first group's answer to a poll, if there are further groups.
@@ -3191,7 +3199,7 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\n" +
 	"stock_keep\x18\x14 \x01(\x03R\tstockKeep\x12*\n" +
 	"\x06bounds\x18\x18 \x01(\v2\x12.rfs.metapb.PolicyR\x06bounds\x12 \n" +
-	"\vunderstands\x18\x19 \x01(\rR\vunderstands\"\x82\x03\n" +
+	"\vunderstands\x18\x19 \x01(\rR\vunderstands\"\x98\x03\n" +
 	"\x04News\x12\x1b\n" +
 	"\tmap_epoch\x18\x01 \x01(\rR\bmapEpoch\x12'\n" +
 	"\x05table\x18\x02 \x01(\v2\x11.rfs.groups.TableR\x05table\x12\x12\n" +
@@ -3205,7 +3213,8 @@ const file_raftmeta_internal_grouppb_group_proto_rawDesc = "" +
 	"\astarved\x18\n" +
 	" \x01(\x04R\astarved\x12\x16\n" +
 	"\x06absent\x18\x18 \x03(\rR\x06absent\x12\x18\n" +
-	"\afreeing\x18\x19 \x01(\bR\afreeing\"D\n" +
+	"\afreeing\x18\x19 \x01(\bR\afreeing\x12\x14\n" +
+	"\x05final\x18\x1a \x03(\rR\x05final\"D\n" +
 	"\x05Calls\x12\x16\n" +
 	"\x06groups\x18\x01 \x03(\rR\x06groups\x12#\n" +
 	"\rtable_version\x18\x02 \x01(\x04R\ftableVersion\"\x81\x03\n" +

@@ -65,7 +65,7 @@ func (p *Peers) serveReport(ctx context.Context, r *grouppb.Report) *metapb.Resp
 	said := p.Keeper.Hearsay(r.GetWantsSpaces())
 	news := p.view.NewsFor(r, said.FencedBelow)
 	news.Clock, news.Starved, news.Spaces, news.Absent = said.Clock, said.Starved, said.Spaces, p.absentGroups()
-	news.Freeing = said.Freeing
+	news.Freeing, news.Final = said.Freeing, slices.DeleteFunc(slices.Clone(news.GetEnded()), p.Leader.WasSilent)
 	if table := p.view.Table(); table.GetVersion() != r.GetTableVersion() {
 		news.Table = table
 	}

@@ -168,7 +168,10 @@ func (f *follower) round() error {
 	if err := f.copyNews(ctx, r.GetSelf(), news, entry, len(sessions)); err != nil {
 		return err
 	}
-	if err := f.endSessions(news.GetEnded()); err != nil {
+	if err := f.endSessions(news.GetFinal(), false); err != nil {
+		return err
+	}
+	if err := f.endSessions(news.GetEnded(), true); err != nil {
 		return err
 	}
 	if err := f.closeIfDrained(r.GetSelf(), entry.GetState()); err != nil {
@@ -258,10 +261,11 @@ func (f *follower) copyNews(ctx context.Context, self *grouppb.Self, news *group
 }
 
 // endSessions ends those of the sessions that have joined. A client that ends its session itself has left before.
-func (f *follower) endSessions(ended []uint32) error {
+// Only the clients of silent sessions may reclaim their bytes and locks.
+func (f *follower) endSessions(ended []uint32, silent bool) error {
 	ended = slices.DeleteFunc(ended, func(id uint32) bool { return !f.State.HasSession(rfs.SessionID(id)) })
 	for some := range slices.Chunk(ended, endsAtOnce) {
-		op := &metapb.EndSession{Sessions: some, Expired: true, Silent: true}
+		op := &metapb.EndSession{Sessions: some, Expired: true, Silent: silent}
 		if err := errorOf(f.Leader.Execute(f.ctx, &metapb.Command{Op: &metapb.Command_EndSession{EndSession: op}})); err != nil {
 			return err
 		}

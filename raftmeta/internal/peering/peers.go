@@ -47,6 +47,8 @@ type Leader interface {
 	Call(group uint32, sessions []uint32)
 	// Expire lets the leases of sessions run out.
 	Expire(ids []uint32)
+	// WasSilent reports whether this leader has ended a session of the first group because its lease was over.
+	WasSilent(id uint32) bool
 	// RecallRoom has the sessions return what they have reserved in an account, and report what they have freed.
 	RecallRoom(ctx context.Context, account rfs.InodeID)
 	// HandOver passes the leadership to the replica at an address, if that can take it.
