@@ -213,7 +213,7 @@ func TestALockInTheFirstGroupOutlastsTheRecoveryOfAnother(t *testing.T) {
 		s.ok(err)
 		s.ok(errors.Join(restored.Recover(node.ParseAddr(s.dev.ClientConfig().Meta[0])), restored.Close(), s.dev.StartMeta(s.ctx, 0)))
 		s.renewed(id)
-		s.ok(mine.Sync(s.ctx))
+		s.ok(mine.Lock(s.ctx, flock(1, attr.WriteLock), false)) // a sync may report the recovery, as a loss of unsynced writes
 		s.keptOut(theirs)
 	})
 }
