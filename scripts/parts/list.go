@@ -89,8 +89,8 @@ func all() []part {
 		numbered(2, lastRelease, part{name: "packages", command: "make test-packages ONLY={n}"}),
 		[]part{
 			{name: "planted-bugs", command: sim + "SIMFLAGS='-run TestSeeds/planted'"},
-			{name: "planted-losses-1", command: sim + "SIMFLAGS='-run TestSeeds/relapse_[a-o]'"},
-			{name: "planted-losses-2", command: sim + "SIMFLAGS='-run TestSeeds/relapse_[p-z]'"},
+			{name: "planted-losses-1", command: sim + "SIMFLAGS='-run TestSeeds/relapse_[a-f]'"},
+			{name: "planted-losses-2", command: sim + "SIMFLAGS='-run TestSeeds/relapse_[g-z]'"},
 			{name: "search-wide", command: "go test -count 1 -v -timeout 30m ./server/internal/explore -run Wide -wide"},
 			{name: "twin", command: "make twin SEEDS=25 FIRST={seed}", rounds: 20},
 			{name: "twin-upgrades", command: "make twin SEEDS=20 FIRST={seed} TWINFLAGS=-upgrades", rounds: 4},
