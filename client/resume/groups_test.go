@@ -17,12 +17,10 @@ import (
 	"rfs"
 	"rfs/client"
 	"rfs/client/resume"
-	"rfs/internal/handover"
 	"rfs/node"
 	"rfs/raftmeta/attr"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/replica"
-	"rfs/raftmeta/session"
 	"rfs/transport/wire"
 )
 
@@ -172,15 +170,7 @@ func TestTheSuccessorOfAKilledWriterFindsItsBytes(t *testing.T) {
 		s.open(s.others, f, client.OpenRead)
 		s.write(f, text, 0)
 		s.ok(f.Flush(s.ctx))
-		flags, _ := f.Describe()
-		dead := map[rfs.SessionID]uint64{s.here.Session(): s.first.Meta().(*session.Client).Nonce()}
-		s.here.Stop()
-		defer close(s.cable.cut(all).over)
-		_, _, next := s.client()
-		x := &handover.Client{Opens: []handover.Open{{Inode: f.Inode(), Flags: uint32(flags), End: int64(len(text))}}}
-		files := next.Restore(x)
-		s.ok(next.Succeed(s.ctx, x, dead, func() {}))
-		s.has(files[0], text)
+		s.has(s.succeed(f), text)
 	})
 }
 

@@ -88,6 +88,13 @@ func (f *File) Count() (dirty, inFlight int) { return len(f.dirty), len(f.inFlig
 // Clean reports whether the file has no buffer.
 func (f *File) Clean() bool { return len(f.dirty)+len(f.inFlight) == 0 }
 
+// IsDirtyAt reports whether a buffer that is not launched has the byte at off.
+func (f *File) IsDirtyAt(off int64) bool {
+	stripe, in := f.layout.Stripe(off)
+	b := f.Dirty(stripe)
+	return b != nil && b.Covers(in, 1)
+}
+
 // Dirty returns the stripe's buffer that has dirty bytes and is not launched, or nil.
 func (f *File) Dirty(stripe uint32) *Buffer {
 	if b := f.dirty[stripe]; b != nil && b.listed {

@@ -43,7 +43,7 @@ func (rs *Resizer) CutBuffers(size int64) bool {
 		return false
 	}
 	// The dropped bytes still count as written. If no others stayed, fsck would miss the file's data.
-	if _, inFlight := rs.d.Buffers.Count(); inFlight > 0 || !rs.d.Filled.HasBefore(size) {
+	if _, inFlight := rs.d.Buffers.Count(); inFlight > 0 || !rs.d.Filled.HasBefore(size) || !rs.keepsEnd(size) {
 		return false
 	}
 	rs.d.Buffers.Cut(size, math.MaxInt64)
@@ -51,6 +51,12 @@ func (rs *Resizer) CutBuffers(size int64) bool {
 	rs.d.Size.CutUnshown(size)
 	rs.d.File.Edit()
 	return true
+}
+
+// keepsEnd reports whether the file would keep a size after its flush and this client's death. The service then takes the
+// size from the last byte on the targets. Mu is held.
+func (rs *Resizer) keepsEnd(size int64) bool {
+	return size == rs.d.Size.Reported() || rs.d.Buffers.IsDirtyAt(size-1)
 }
 
 // Shrink truncates a file that may have bytes beyond the new size.
