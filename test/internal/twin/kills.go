@@ -7,8 +7,10 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -68,9 +70,31 @@ func (m *mount) killServer(signal unix.Signal) (err error) {
 // hasStoredAll reports whether the mount says that a kill would lose nothing.
 func (m *mount) hasStoredAll() bool { return strings.Contains(m.scrape(), "\nrfs_mount_unstored 0\n") }
 
+// writesBackdated reports whether a program may have a file open for writing whose mtime a script has set. A kill would
+// give that file a new mtime, also up to 2 s after its close (docs/reference/limits.md).
+func (t *turns) writesBackdated() bool {
+	for at, p := range t.programs {
+		if !at.twin {
+			continue
+		}
+		links, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", p.cmd.Process.Pid))
+		for _, path := range links {
+			var link, file unix.Stat_t
+			if unix.Lstat(path, &link) == nil && link.Mode&unix.S_IWUSR != 0 && unix.Stat(path, &file) == nil &&
+				file.Mode&unix.S_IFMT == unix.S_IFREG && file.Mtim.Nano() < backdatedBefore {
+				t.backdatedAt = time.Now()
+			}
+		}
+	}
+	return time.Since(t.backdatedAt) < 3*time.Second
+}
+
 // killSome kills the processes of mounts at random, between two steps. No step may notice, since the mounts have said so.
 func (t *turns) killSome() error {
 	const oneIn = 25
+	if !t.site.Kills || t.writesBackdated() {
+		return nil
+	}
 	for _, m := range t.allMounts() {
 		if m.umount == nil || rand.N(oneIn) != 0 || !m.hasStoredAll() {
 			continue

@@ -17,6 +17,8 @@ type turns struct {
 	*run
 	seen   map[uint64][2]times // times of rfs and of the twin at each file's last stat, by rfs inode
 	closed bool                // a file was closed, so that its flock or open-file-description lock may be about to end
+
+	backdatedAt time.Time // when writesBackdated last found such a file
 }
 
 // maxDifferences is how many differences one run shows.
