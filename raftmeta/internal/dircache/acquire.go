@@ -47,9 +47,14 @@ type acquirer struct {
 	background int // number of running requests that the method listed has started
 }
 
+// A subject is what a change is about.
+type subject bool
+
+const ofNames, ofAFile subject = false, true
+
 // wantChanges counts a change in a directory or link group that would cost the given number of commands, and asks for
 // a delegation if that is worthwhile. It reports whether the session got one.
-func (aq *acquirer) wantChanges(ctx context.Context, dir rfs.InodeID, commands int) bool {
+func (aq *acquirer) wantChanges(ctx context.Context, dir rfs.InodeID, commands int, what subject) bool {
 	aq.mu.Lock()
 	if d := aq.table.dir(dir); d != nil && !d.shared {
 		// Another caller has just got it. A second answer would lack the local changes made while it is under way.
@@ -62,6 +67,9 @@ func (aq *acquirer) wantChanges(ctx context.Context, dir rfs.InodeID, commands i
 		return false
 	}
 	cmd := aq.askFor(h, dir, grant.Write)
+	if what == ofAFile && !h.StaysCrowded() { // a joint delegation moves the directory's times, and this change does not
+		cmd.GetDelegate().Joint = false
+	}
 	aq.mu.Unlock()
 
 	var rep *metapb.Response

@@ -146,7 +146,7 @@ func TestAHeldDirectoryIsNotAskedForAgain(t *testing.T) {
 	c, _ := New(s, Config{Log: slog.New(slog.DiscardHandler)})
 	c.Begin(1)
 	for caller := range 3 {
-		if !c.acquirer.wantChanges(t.Context(), 5, 2) {
+		if !c.acquirer.wantChanges(t.Context(), 5, 2, ofNames) {
 			t.Errorf("caller %d is told that the session lacks the directory", caller)
 		}
 	}

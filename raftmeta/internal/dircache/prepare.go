@@ -15,6 +15,11 @@ import (
 
 // prepareName fetches what a change of a name needs: the directory's delegation, its attributes, or the name's entry.
 func (c *Cache) prepareName(ctx context.Context, dir rfs.InodeID, name string) bool {
+	return c.prepareChange(ctx, dir, name, ofNames)
+}
+
+// prepareChange is prepareName for a change of the name, or of its file.
+func (c *Cache) prepareChange(ctx context.Context, dir rfs.InodeID, name string, what subject) bool {
 	c.mu.Lock()
 	if d := c.table.dir(dir); d != nil && !d.shared {
 		known := d.known
@@ -32,7 +37,7 @@ func (c *Cache) prepareName(ctx context.Context, dir rfs.InodeID, name string) b
 		commands++
 	}
 	c.mu.Unlock()
-	if !c.walker.changeAhead(ctx, dir) && !c.acquirer.wantChanges(ctx, dir, commands) {
+	if !c.walker.changeAhead(ctx, dir) && !c.acquirer.wantChanges(ctx, dir, commands, what) {
 		return false
 	}
 	c.mu.Lock()
@@ -66,7 +71,7 @@ func (c *Cache) prepareLinked(ctx context.Context, ino rfs.InodeID) bool {
 	}
 	group, shared, known := f.dir.attr.Inode, f.dir.shared, f.known
 	c.mu.Unlock()
-	if shared && !c.acquirer.wantChanges(ctx, group, 1) {
+	if shared && !c.acquirer.wantChanges(ctx, group, 1, ofNames) {
 		return false
 	}
 	if !known {
@@ -106,7 +111,7 @@ func (c *Cache) PrepareOverwrite(ctx context.Context, ino rfs.InodeID) bool {
 	d := c.table.dir(a.Parent)
 	mine := d != nil && !d.shared
 	c.mu.Unlock()
-	if !mine && !c.acquirer.wantChanges(ctx, a.Parent, overwriteCost) {
+	if !mine && !c.acquirer.wantChanges(ctx, a.Parent, overwriteCost, ofAFile) {
 		return false
 	}
 	c.mu.Lock()

@@ -185,6 +185,11 @@ func (h *Dir) IsUncontended() bool { return !h.UnderWay() && h.backoffs.Changes.
 // IsCrowded reports whether the session should ask for a joint delegation rather than an exclusive one.
 func (h *Dir) IsCrowded() bool { return h.crowded || h.backoffs.Changes.Length() >= crowdedAfter }
 
+// StaysCrowded is IsCrowded without a guess from a single recall.
+func (h *Dir) StaysCrowded() bool {
+	return h.crowded && h.hasJoined || h.backoffs.Changes.Length() >= crowdedAfter
+}
+
 // BeginRequest notes that the session asks for the delegation.
 func (h *Dir) BeginRequest(mode grant.Mode) {
 	h.Begin()
