@@ -50,7 +50,7 @@ type acquirer struct {
 // A subject is what a change is about.
 type subject bool
 
-const ofNames, ofAFile subject = false, true
+const ofNames, ofBytes subject = false, true
 
 // wantChanges counts a change in a directory or link group that would cost the given number of commands, and asks for
 // a delegation if that is worthwhile. It reports whether the session got one.
@@ -67,7 +67,7 @@ func (aq *acquirer) wantChanges(ctx context.Context, dir rfs.InodeID, commands i
 		return false
 	}
 	cmd := aq.askFor(h, dir, grant.Write)
-	if what == ofAFile && !h.StaysCrowded() { // a joint delegation moves the directory's times, and this change does not
+	if what == ofBytes && !h.IsContested() { // a joint delegation moves the directory's times, and this change does not
 		cmd.GetDelegate().Joint = false
 	}
 	aq.mu.Unlock()

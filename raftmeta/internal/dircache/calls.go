@@ -307,7 +307,7 @@ func (c *Cache) Setattr(ctx context.Context, cmd *metapb.Command) (attr.Attr, er
 	if op := cmd.GetSetattr(); !ok && op.Size == nil && op.GetCommit() == nil {
 		// This is for chmod -R, which lists a directory and then changes each file.
 		ino := rfs.InodeID(op.GetInode())
-		if at, shared := c.reader.sharedName(ino); shared && c.prepareChange(ctx, at.inode, at.name, ofAFile) || c.walker.changeAhead(ctx, ino) {
+		if at, shared := c.reader.sharedName(ino); shared && c.prepareName(ctx, at.inode, at.name) || c.walker.changeAhead(ctx, ino) {
 			a, ok = c.Editor.setattrHere(cmd)
 		}
 	}

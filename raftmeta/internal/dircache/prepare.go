@@ -15,11 +15,6 @@ import (
 
 // prepareName fetches what a change of a name needs: the directory's delegation, its attributes, or the name's entry.
 func (c *Cache) prepareName(ctx context.Context, dir rfs.InodeID, name string) bool {
-	return c.prepareChange(ctx, dir, name, ofNames)
-}
-
-// prepareChange is prepareName for a change of the name, or of its file.
-func (c *Cache) prepareChange(ctx context.Context, dir rfs.InodeID, name string, what subject) bool {
 	c.mu.Lock()
 	if d := c.table.dir(dir); d != nil && !d.shared {
 		known := d.known
@@ -37,7 +32,7 @@ func (c *Cache) prepareChange(ctx context.Context, dir rfs.InodeID, name string,
 		commands++
 	}
 	c.mu.Unlock()
-	if !c.walker.changeAhead(ctx, dir) && !c.acquirer.wantChanges(ctx, dir, commands, what) {
+	if !c.walker.changeAhead(ctx, dir) && !c.acquirer.wantChanges(ctx, dir, commands, ofNames) {
 		return false
 	}
 	c.mu.Lock()
@@ -111,7 +106,7 @@ func (c *Cache) PrepareOverwrite(ctx context.Context, ino rfs.InodeID) bool {
 	d := c.table.dir(a.Parent)
 	mine := d != nil && !d.shared
 	c.mu.Unlock()
-	if !mine && !c.acquirer.wantChanges(ctx, a.Parent, overwriteCost, ofAFile) {
+	if !mine && !c.acquirer.wantChanges(ctx, a.Parent, overwriteCost, ofBytes) {
 		return false
 	}
 	c.mu.Lock()

@@ -97,6 +97,7 @@ type Dir struct {
 	patience  int       // how many idle reviews the delegation survives
 	retry     int       // so many look-ups end a pause without shared delegations early; 0 for never
 	refusals  int       // requests for changes that were refused since the last one
+	recalls   int       // of delegations for changes
 	doubts    int       // number of early recalls while the session had claimed names ahead
 }
 
@@ -185,10 +186,9 @@ func (h *Dir) IsUncontended() bool { return !h.UnderWay() && h.backoffs.Changes.
 // IsCrowded reports whether the session should ask for a joint delegation rather than an exclusive one.
 func (h *Dir) IsCrowded() bool { return h.crowded || h.backoffs.Changes.Length() >= crowdedAfter }
 
-// StaysCrowded is IsCrowded without a guess from a single recall.
-func (h *Dir) StaysCrowded() bool {
-	return h.crowded && h.hasJoined || h.backoffs.Changes.Length() >= crowdedAfter
-}
+// IsContested reports whether more than a single recall says that other sessions use the directory. One look-up causes
+// such a recall.
+func (h *Dir) IsContested() bool { return h.recalls > 1 || h.refusals > 0 || h.hasJoined }
 
 // BeginRequest notes that the session asks for the delegation.
 func (h *Dir) BeginRequest(mode grant.Mode) {
@@ -238,6 +238,9 @@ type Recall struct {
 func (h *Dir) Recalled(r Recall) {
 	done := r.Done
 	h.crowded = r.Watched || r.Met
+	if !r.Shared {
+		h.recalls++
+	}
 	if r.Guessed && done < earlyRecall {
 		h.doubts = min(h.doubts+1, maxDoubts)
 	}
