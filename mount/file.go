@@ -285,7 +285,7 @@ func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {
 		return 0, err
 	}
 	if !mapped {
-		locked := f.lockedFrom(in)
+		locked := f.locksOf(in)
 		defer func() {
 			c.fs.guardWrite(c, f, int64(in.Offset), n, locked)
 			if n > 0 && in.Flags&unix.O_APPEND != 0 { // the guard needs the size from before

@@ -147,19 +147,24 @@ func (fs *fileSystem) mayRaise(ctx context.Context, a *attr.Attr) bool {
 	return k == nil || k.isAtMost(a.Size-1)
 }
 
-// noPageLocks is the result of lockedFrom for a call that locks no page.
-const noPageLocks = math.MaxInt64
+// pageLocks describes the pages that the kernel may have locked until a call is answered.
+type pageLocks struct {
+	from int64
+	size int64 // of the file before the call
+}
 
-// lockedFrom returns the offset from which the kernel may have locked pages until a WRITE is answered.
-func (f *file) lockedFrom(in *fuse.WriteIn) int64 {
+var noPageLocks = pageLocks{from: math.MaxInt64}
+
+// locksOf is called before a WRITE is carried out.
+func (f *file) locksOf(in *fuse.WriteIn) pageLocks {
 	if f.isBuffered(in) {
-		return pageStart(int64(in.Offset))
+		return pageLocks{pageStart(int64(in.Offset)), f.Size()}
 	}
 	return noPageLocks
 }
 
 // guardExtension is called before the answer to a call that has made the file at least end bytes long.
-func (fs *fileSystem) guardExtension(ctx context.Context, f *file, end, lockedFrom int64) {
+func (fs *fileSystem) guardExtension(ctx context.Context, f *file, end int64, locks pageLocks) {
 	if f.kept.mappable.Load() == 0 || f.Size() < end {
 		return
 	}
@@ -170,11 +175,12 @@ func (fs *fileSystem) guardExtension(ctx context.Context, f *file, end, lockedFr
 	f.kept.cleared.gap.Store(g)
 	g.kernel.raiseTo(ctx, end, crowdTries) // if that fails, the answer raises the size
 	// A buffered write locks only pages that are not cached, and no mapping can reach those. The wait for a locked page
-	// takes its whole time, so only a file that a mapping changes risks that.
+	// takes its whole time, so only a file that a mapping changes risks that, or one whose gap may have another client's
+	// bytes. The WRITE of its first store may still be on its way.
 	switch {
-	case g.off < lockedFrom:
+	case g.off < locks.from:
 		pause.Until(ctx, recallWait, fs.pages.closeGap(f.kept, g, lowerTries))
-	case f.kept.stored.Load() && !f.kept.last.isEmpty():
+	case !f.kept.last.isEmpty() && (f.kept.stored.Load() || f.Shared() || locks.size > g.off):
 		pause.Until(ctx, lockedDrop, fs.pages.closeGap(f.kept, g, lowerTries))
 	default: // no other client's bytes are at risk, and a gap that outlasts the call would hide the program's zeros
 		f.kept.cleared.gap.CompareAndSwap(g, nil)
@@ -183,13 +189,13 @@ func (fs *fileSystem) guardExtension(ctx context.Context, f *file, end, lockedFr
 }
 
 // guardWrite is guardExtension for the calls whose answer clears nothing, so that only a write-back can.
-func (fs *fileSystem) guardWrite(ctx context.Context, f *file, off int64, n int, lockedFrom int64) {
+func (fs *fileSystem) guardWrite(ctx context.Context, f *file, off int64, n int, locks pageLocks) {
 	if n == 0 {
 		return
 	}
 	end := off + int64(n)
 	if fs.sizes.noteEnd(f.Inode(), end); f.kept.mayBeDirty() && fs.mayGrowInWriteBack(f.Inode(), end) {
-		fs.guardExtension(ctx, f, end, lockedFrom)
+		fs.guardExtension(ctx, f, end, locks)
 	}
 }
 
