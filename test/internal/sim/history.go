@@ -239,8 +239,11 @@ func (h *history) check() error {
 				if found || !o.maybe {
 					ops = append(ops, porcupine.Operation{Input: part, Call: o.call, Return: end})
 				}
-				part.from, part.refused = h.again(o, first+from, step)-first, true
-				if found && part.from < part.to {
+				if !found {
+					continue
+				}
+				for _, start := range h.again(o, first+from, step) {
+					part.from, part.refused = start-first, true
 					ops = append(ops, porcupine.Operation{Input: part, Call: o.call, Return: end})
 				}
 			}
@@ -270,22 +273,22 @@ func (h *history) found(o *op, off, n int) bool {
 	})
 }
 
-// again returns the first of the n grains at off in which o may have taken effect twice, or off+n if there is none.
+// again returns those of the n grains at off from which o may have taken effect once more.
 // That can happen if an attempt was refused and retried. It can also happen to a write that is concurrent with a
-// truncation, because the client rewrites bytes that were cut off before the write returned. More than two effects are
-// possible, but would take too long to check.
-func (h *history) again(o *op, off, n int) int {
-	first := off + n
+// truncation, because the client rewrites bytes that were cut off before the write returned. More effects from one grain
+// on are possible, but would take too long to check.
+func (h *history) again(o *op, off, n int) (starts []int) {
 	for _, w := range h.ops {
 		switch {
 		case w == o || w.read || w.file != o.file || w.off >= off+n || off >= w.off+w.n || w.call >= o.ret || o.call >= w.ret:
 		case o.refused > 0:
-			return off
+			return []int{off}
 		case w.id == 0 && o.id != 0:
-			first = min(first, max(w.off, off))
+			starts = append(starts, max(w.off, off))
 		}
 	}
-	return first
+	slices.Sort(starts)
+	return slices.Compact(starts)
 }
 
 // checkSynced checks the files after a power cut of the whole cluster. It returns an error for the first grain that is

@@ -40,6 +40,26 @@ func TestTheEndOfAWriteIsCutOff(t *testing.T) {
 	}
 }
 
+// A dead client's truncation may take effect at any time, or never. So the write is repeated from where either one cuts it.
+func TestAWriteBesideTwoTruncations(t *testing.T) {
+	for _, c := range []struct {
+		last []uint32
+		ok   bool
+	}{{[]uint32{2, 2, 1, 1}, true}, {[]uint32{2, 1, 1, 1}, true}, {[]uint32{2, 2, 2, 1}, false}, {[]uint32{1, 1, 1, 1}, false}} {
+		h := &history{seq: 20, ops: []*op{
+			{client: "d", off: 1, n: 3, maybe: true, call: 1, ret: 20},
+			{client: "a", id: 1, n: 4, call: 2, ret: 9},
+			{client: "b", read: true, got: []uint32{1, 1, 1, 1}, n: 4, call: 3, ret: 4},
+			{client: "b", off: 2, n: 2, call: 5, ret: 6},
+			{client: "c", id: 2, n: 4, call: 7, ret: 8},
+			{client: "b", read: true, got: c.last, n: 4, call: 10, ret: 11},
+		}}
+		if err := h.check(); (err == nil) != c.ok {
+			t.Errorf("%v is there at last: %v", c.last, err)
+		}
+	}
+}
+
 // A write for which there was no space at first is tried again after another client has read its bytes and written others.
 func TestAWriteThatIsTriedAgain(t *testing.T) {
 	for _, refused := range []int{0, 1} {
