@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/session"
+	"rfs/transport"
 )
 
 // keeps checks that the cluster is not upgraded, and that the answer names who keeps it back.
@@ -270,4 +272,41 @@ func testAnUpgradeWaitsForTheReplicasOfFurtherGroups(t *testing.T) {
 	awaitGroup("a replica that is down", attr.Participant{Kind: "replica", Name: "of group 1", Down: true})
 	c.Start(2, false)
 	awaitGroup("no old replica")
+}
+
+// A founderAt makes a cluster of an earlier version.
+type founderAt struct {
+	*session.Client
+	version placement.Version
+}
+
+func (f founderAt) ClusterInit(ctx context.Context) (rfs.UUID, error) {
+	return f.ClusterInitAt(ctx, f.version)
+}
+
+// The client hears of the upgrade before the group's next report.
+func TestAFurtherGroupTakesNewCommandsRightAfterAnUpgrade(t *testing.T) {
+	synctest.Test(t, testAFurtherGroupTakesNewCommandsRightAfterAnUpgrade)
+}
+
+func testAFurtherGroupTakesNewCommandsRightAfterAnUpgrade(t *testing.T) {
+	c := newCluster(t, 1, func(o *Options) {
+		o.First, o.TargetLease = []transport.Addr{{Network: "unix", Address: "r0"}}, productionLease
+	})
+	admin := c.client()
+	c.Found(founderAt{admin, placement.Version8})
+	cl, host := c.session(attr.Events{}), c.Replicas[c.Add(true)]
+	metatest.Must[attr.Group](t)(admin.AddGroup(c.Ctx(), host.Addr))
+	dir := metatest.Must[attr.JobSpace](t)(cl.CreateJob(c.Ctx(), attr.JobSpec{Name: "j", Birth: attr.Birth{InGroup: true, Group: 1}}))
+	file := metatest.Must[attr.Attr](t)(cl.Mknod(c.Ctx(), dir.Inode, "f", attr.MknodSpec{Mode: attr.TypeFile | 0o644}))
+	if _, err := cl.Loss(c.Ctx(), file.Inode, &metapb.NoteLoss{}); !errors.Is(err, rfs.ErrUnsupported) {
+		t.Errorf("before the upgrade: %v", err)
+	}
+	metatest.Must[attr.Versions](t)(admin.UpgradeCluster(c.Ctx(), true))
+	if v := host.R.Guests()[1].st.Version(); v != placement.Version8 {
+		t.Fatalf("the group has version %d already", v)
+	}
+	if _, err := cl.Loss(c.Ctx(), file.Inode, &metapb.NoteLoss{}); err != nil {
+		t.Errorf("after the upgrade: %v", err)
+	}
 }
