@@ -45,11 +45,17 @@ func (l *lead) prepareForGroups(ctx context.Context, cmd *metapb.Command) *metap
 		return l.pending()
 	}
 	if cmd.GetSetLayout() != nil || len(l.r.st.Map().Pools) == 0 { // the client may know of a new pool
-		wait, cancel := context.WithTimeout(ctx, pendingAfter)
-		defer cancel()
-		l.peers.CatchUp(wait)
+		l.catchUp(ctx)
 	}
 	return l.peers.Place(ctx, cmd)
+}
+
+// catchUp waits until a further group has all that the first one has decided. It reports false on a timeout.
+func (l *lead) catchUp(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, pendingAfter)
+	defer cancel()
+	l.peers.CatchUp(ctx)
+	return ctx.Err() == nil
 }
 
 // afterIntents repeats a command until it waits for no other group. On a timeout the answer is "pending".

@@ -97,10 +97,7 @@ func (l *lead) awaitVersion(ctx context.Context, cmd *metapb.Command) bool {
 	if needs := commandSet().needs(data); err != nil || needs <= version || needs > l.r.opts.newest {
 		return true
 	}
-	wait, cancel := context.WithTimeout(ctx, pendingAfter)
-	defer cancel()
-	l.peers.CatchUp(wait)
-	return wait.Err() == nil
+	return l.catchUp(ctx)
 }
 
 // checkVersion notes the version that a client or storage daemon understands, and refuses it when it joins with a

@@ -1,12 +1,12 @@
 package replica
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"rfs"
 	"rfs/placement"
@@ -274,39 +274,55 @@ func testAnUpgradeWaitsForTheReplicasOfFurtherGroups(t *testing.T) {
 	awaitGroup("no old replica")
 }
 
-// A founderAt makes a cluster of an earlier version.
-type founderAt struct {
-	*session.Client
-	version placement.Version
-}
-
-func (f founderAt) ClusterInit(ctx context.Context) (rfs.UUID, error) {
-	return f.ClusterInitAt(ctx, f.version)
-}
-
 // The client hears of the upgrade before the group's next report.
 func TestAFurtherGroupTakesNewCommandsRightAfterAnUpgrade(t *testing.T) {
-	synctest.Test(t, testAFurtherGroupTakesNewCommandsRightAfterAnUpgrade)
+	synctest.Test(t, func(t *testing.T) {
+		_, noteLoss := upgradedBeforeItsGroup(t)
+		metatest.OK(t, noteLoss())
+	})
 }
 
-func testAFurtherGroupTakesNewCommandsRightAfterAnUpgrade(t *testing.T) {
-	c := newCluster(t, 1, func(o *Options) {
-		o.First, o.TargetLease = []transport.Addr{{Network: "unix", Address: "r0"}}, productionLease
+func TestANewCommandWaitsWhileAFurtherGroupCannotFollowTheUpgrade(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, noteLoss := upgradedBeforeItsGroup(t)
+		c.Stop(0)
+		done := make(chan error, 1)
+		go func() { done <- noteLoss() }()
+		select {
+		case err := <-done:
+			t.Fatalf("without the first group: %v", err)
+		case <-time.After(3 * pendingAfter):
+		}
+		c.Start(0, false)
+		metatest.OK(t, <-done)
 	})
-	admin := c.client()
-	c.Found(founderAt{admin, placement.Version8})
-	cl, host := c.session(attr.Events{}), c.Replicas[c.Add(true)]
+}
+
+// upgradedBeforeItsGroup returns a cluster whose first group has version 9 while group 1 still has version 8, and a
+// command of version 9 for group 1.
+func upgradedBeforeItsGroup(t *testing.T) (c *cluster, noteLoss func() error) {
+	t.Helper()
+	newest := placement.Version8
+	c = began(t, 1, func(o *Options) {
+		o.First, o.TargetLease, o.newest = []transport.Addr{{Network: "unix", Address: "r0"}}, productionLease, newest
+	})
+	newest = placement.Newest
+	c.Stop(0)
+	c.Start(0, false)
+	admin, cl, host := c.client(), c.session(attr.Events{}), c.Replicas[c.Add(true)]
 	metatest.Must[attr.Group](t)(admin.AddGroup(c.Ctx(), host.Addr))
 	dir := metatest.Must[attr.JobSpace](t)(cl.CreateJob(c.Ctx(), attr.JobSpec{Name: "j", Birth: attr.Birth{InGroup: true, Group: 1}}))
 	file := metatest.Must[attr.Attr](t)(cl.Mknod(c.Ctx(), dir.Inode, "f", attr.MknodSpec{Mode: attr.TypeFile | 0o644}))
-	if _, err := cl.Loss(c.Ctx(), file.Inode, &metapb.NoteLoss{}); !errors.Is(err, rfs.ErrUnsupported) {
+	noteLoss = func() error {
+		_, err := cl.Loss(c.Ctx(), file.Inode, &metapb.NoteLoss{})
+		return err
+	}
+	if err := noteLoss(); !errors.Is(err, rfs.ErrUnsupported) {
 		t.Errorf("before the upgrade: %v", err)
 	}
 	metatest.Must[attr.Versions](t)(admin.UpgradeCluster(c.Ctx(), true))
 	if v := host.R.Guests()[1].st.Version(); v != placement.Version8 {
 		t.Fatalf("the group has version %d already", v)
 	}
-	if _, err := cl.Loss(c.Ctx(), file.Inode, &metapb.NoteLoss{}); err != nil {
-		t.Errorf("after the upgrade: %v", err)
-	}
+	return c, noteLoss
 }
