@@ -93,7 +93,7 @@
 // The bugs of bugs.go are planted between the processes, to check that the seeds find them. Those of
 // relapses_test.go are planted inside them, for the hunts.
 //
-//	go test ./test/internal/sim -seed 17               one seed again; with -log, what all processes logged
-//	go test ./test/internal/sim -seed 17 -release 2    the same, born with the second release
-//	make sim SEEDS=1000                           the first thousand, and 125 for each earlier release
+//	go test ./test/internal/sim -run Seeds -seed 17               one seed again; with -log, what all processes logged
+//	go test ./test/internal/sim -run Seeds -seed 17 -release 2    the same, born with the second release
+//	make sim SEEDS=1000                                           the first thousand, and 125 for each earlier release
 package sim

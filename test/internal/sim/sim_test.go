@@ -97,7 +97,7 @@ func TestSeeds(t *testing.T) {
 // testAll runs n seeds. It names the command that runs a failed one again, which scripts/testsum repeats at the end of its summary.
 func testAll(t *testing.T, bin string, n int, flags ...string) {
 	search(t, bin, *firstFlag, n, flags, func(seed int, why string) bool {
-		again := strings.Join(append([]string{"go test ./test/internal/sim -seed", strconv.Itoa(seed)}, flags...), " ")
+		again := strings.Join(append([]string{"go test ./test/internal/sim -run Seeds -seed", strconv.Itoa(seed)}, flags...), " ")
 		t.Errorf("run again: %s\n%s", again, why)
 		return true
 	})
@@ -122,7 +122,7 @@ func testHunts(t *testing.T, bin string, n int) {
 				without, why = without|1<<step, still
 			}
 		}
-		t.Errorf("run again: go test ./test/internal/sim -hunt -seed %d -without %#x\n%s", seed, without, why)
+		t.Errorf("run again: go test ./test/internal/sim -run Seeds -hunt -seed %d -without %#x\n%s", seed, without, why)
 		return true
 	})
 	t.Logf("hunts that have reached each branch: %v", reached.hunts)
