@@ -36,6 +36,7 @@ type Request struct {
 	//	*Request_Wait
 	Kind          isRequest_Kind `protobuf_oneof:"kind"`
 	Version       uint32         `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"` // the newest version of the cluster that the asker understands; 0: 1
+	Heard         uint32         `protobuf:"varint,6,opt,name=heard,proto3" json:"heard,omitempty"`     // to a further group: the cluster's version in the asker's map; 0: it does not say
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -114,6 +115,13 @@ func (x *Request) GetWait() *LockWait {
 func (x *Request) GetVersion() uint32 {
 	if x != nil {
 		return x.Version
+	}
+	return 0
+}
+
+func (x *Request) GetHeard() uint32 {
+	if x != nil {
+		return x.Heard
 	}
 	return 0
 }
@@ -12326,13 +12334,14 @@ var File_raftmeta_metapb_meta_proto protoreflect.FileDescriptor
 const file_raftmeta_metapb_meta_proto_rawDesc = "" +
 	"\n" +
 	"\x1araftmeta/metapb/meta.proto\x12\n" +
-	"rfs.metapb\x1a\x1craftmeta/metapb/damage.proto\x1a\x1araftmeta/metapb/hash.proto\x1a\x19raftmeta/metapb/job.proto\x1a\x1draftmeta/metapb/publish.proto\x1a\x1braftmeta/metapb/share.proto\x1a\x1braftmeta/metapb/stock.proto\x1a\x1draftmeta/metapb/subtree.proto\x1a\x1braftmeta/metapb/trace.proto\"\xcd\x01\n" +
+	"rfs.metapb\x1a\x1craftmeta/metapb/damage.proto\x1a\x1araftmeta/metapb/hash.proto\x1a\x19raftmeta/metapb/job.proto\x1a\x1draftmeta/metapb/publish.proto\x1a\x1braftmeta/metapb/share.proto\x1a\x1braftmeta/metapb/stock.proto\x1a\x1draftmeta/metapb/subtree.proto\x1a\x1braftmeta/metapb/trace.proto\"\xe3\x01\n" +
 	"\aRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12/\n" +
 	"\acommand\x18\x02 \x01(\v2\x13.rfs.metapb.CommandH\x00R\acommand\x12)\n" +
 	"\x05query\x18\x03 \x01(\v2\x11.rfs.metapb.QueryH\x00R\x05query\x12*\n" +
 	"\x04wait\x18\x04 \x01(\v2\x14.rfs.metapb.LockWaitH\x00R\x04wait\x12\x18\n" +
-	"\aversion\x18\x05 \x01(\rR\aversionB\x06\n" +
+	"\aversion\x18\x05 \x01(\rR\aversion\x12\x14\n" +
+	"\x05heard\x18\x06 \x01(\rR\x05heardB\x06\n" +
 	"\x04kind\"U\n" +
 	"\bLockWait\x12\x18\n" +
 	"\asession\x18\x01 \x01(\rR\asession\x12\x14\n" +

@@ -39,7 +39,7 @@ func (r *Replica) serveAsFollower(ctx context.Context, p transport.Peer, m *meta
 		return no
 	}
 	t := r.ticketOf(ctx, nil, m)
-	if t.isLimited() { // only the leader can count the requests of all clients
+	if t.isLimited() || r.lagsBehind(m) { // only the leader can count the requests of all clients, or ask the first group
 		return &metapb.Response{Pending: true}
 	}
 	rep := t.read(ctx, t.session, q)

@@ -41,9 +41,6 @@ func (l *lead) prepareForGroups(ctx context.Context, cmd *metapb.Command) *metap
 	if op := cmd.GetOpenSession(); op != nil {
 		return l.peers.CheckJoin(ctx, op.GetJoins(), cmd.GetNonce())
 	}
-	if !l.awaitVersion(ctx, cmd) {
-		return l.pending()
-	}
 	if cmd.GetSetLayout() != nil || len(l.r.st.Map().Pools) == 0 { // the client may know of a new pool
 		l.catchUp(ctx)
 	}

@@ -95,6 +95,9 @@ func (r *Replica) serveMeta(ctx context.Context, req transport.Request, m *metap
 	if rep := l.checkVersion(m); rep != nil {
 		return rep
 	}
+	if r.lagsBehind(m) && !l.catchUp(ctx) {
+		return l.pending()
+	}
 	t := r.ticketOf(ctx, l, m)
 	if no := l.limiter.pace(ctx, t); no != nil {
 		return no

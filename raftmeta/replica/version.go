@@ -86,18 +86,10 @@ func (r *Replica) lacks(needs placement.Version) *metapb.Response {
 	return metapb.Refuse(wire.StatusUnsupported, "this needs version %d of the cluster, which has version %d: `rfs status` lists what is to be upgraded, then `rfs cluster upgrade`", needs, version)
 }
 
-// awaitVersion makes a further group follow the first one before it refuses a command as too new, since the sender may
-// have heard of an upgrade earlier. It reports false if that takes too long.
-func (l *lead) awaitVersion(ctx context.Context, cmd *metapb.Command) bool {
-	version := l.r.st.Version()
-	if version >= l.r.opts.newest {
-		return true
-	}
-	data, err := proto.Marshal(cmd)
-	if needs := commandSet().needs(data); err != nil || needs <= version || needs > l.r.opts.newest {
-		return true
-	}
-	return l.catchUp(ctx)
+// lagsBehind reports whether the sender of a request has heard of an upgrade that this replica has not applied yet. It
+// may then rely on anything that the new version brings.
+func (r *Replica) lagsBehind(m *metapb.Request) bool {
+	return m.GetHeard() > uint32(r.st.Version())
 }
 
 // checkVersion notes the version that a client or storage daemon understands, and refuses it when it joins with a

@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"rfs"
+	"rfs/internal/simnet"
 	"rfs/placement"
 	"rfs/raftmeta/attr"
+	"rfs/raftmeta/internal/replaced"
 	"rfs/raftmeta/metapb"
 	"rfs/raftmeta/metatest"
 	"rfs/raftmeta/session"
@@ -274,55 +276,92 @@ func testAnUpgradeWaitsForTheReplicasOfFurtherGroups(t *testing.T) {
 	awaitGroup("no old replica")
 }
 
-// The client hears of the upgrade before the group's next report.
-func TestAFurtherGroupTakesNewCommandsRightAfterAnUpgrade(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, noteLoss := upgradedBeforeItsGroup(t)
-		metatest.OK(t, noteLoss())
-	})
+// An upgradable is a cluster of version 8 with today's replicas, and a session that has a file in group 1.
+type upgradable struct {
+	*cluster
+	cl        *session.Client
+	group     *Replica
+	dir, file rfs.InodeID
 }
 
-func TestANewCommandWaitsWhileAFurtherGroupCannotFollowTheUpgrade(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c, noteLoss := upgradedBeforeItsGroup(t)
-		c.Stop(0)
-		done := make(chan error, 1)
-		go func() { done <- noteLoss() }()
-		select {
-		case err := <-done:
-			t.Fatalf("without the first group: %v", err)
-		case <-time.After(3 * pendingAfter):
-		}
-		c.Start(0, false)
-		metatest.OK(t, <-done)
-	})
-}
-
-// upgradedBeforeItsGroup returns a cluster whose first group has version 9 while group 1 still has version 8, and a
-// command of version 9 for group 1.
-func upgradedBeforeItsGroup(t *testing.T) (c *cluster, noteLoss func() error) {
+func newUpgradable(t *testing.T) upgradable {
 	t.Helper()
 	newest := placement.Version8
-	c = began(t, 1, func(o *Options) {
+	c := began(t, 1, func(o *Options) {
 		o.First, o.TargetLease, o.newest = []transport.Addr{{Network: "unix", Address: "r0"}}, productionLease, newest
 	})
 	newest = placement.Newest
 	c.Stop(0)
 	c.Start(0, false)
-	admin, cl, host := c.client(), c.session(attr.Events{}), c.Replicas[c.Add(true)]
-	metatest.Must[attr.Group](t)(admin.AddGroup(c.Ctx(), host.Addr))
+	c.sync = true
+	cl, host := c.session(attr.Events{}), c.Replicas[c.Add(true)]
+	metatest.Must[attr.Group](t)(cl.AddGroup(c.Ctx(), host.Addr))
 	dir := metatest.Must[attr.JobSpace](t)(cl.CreateJob(c.Ctx(), attr.JobSpec{Name: "j", Birth: attr.Birth{InGroup: true, Group: 1}}))
 	file := metatest.Must[attr.Attr](t)(cl.Mknod(c.Ctx(), dir.Inode, "f", attr.MknodSpec{Mode: attr.TypeFile | 0o644}))
-	noteLoss = func() error {
-		_, err := cl.Loss(c.Ctx(), file.Inode, &metapb.NoteLoss{})
-		return err
+	return upgradable{c, cl, host.R.Guests()[1], dir.Inode, file.Inode}
+}
+
+// upgradeFirst upgrades the first group, and lets the client hear of that before group 1.
+func (u upgradable) upgradeFirst() {
+	u.T.Helper()
+	u.Eventually("the upgrade", func() bool { return u.Replicas[0].R.lead.Load().upgrade(u.Ctx(), true).GetStatus() == 0 })
+	metatest.Must[*placement.Map](u.T)(u.cl.RefreshMap(u.Ctx()))
+	if v := u.group.st.Version(); v != placement.Version8 {
+		u.T.Fatalf("the group has version %d already", v)
 	}
-	if err := noteLoss(); !errors.Is(err, rfs.ErrUnsupported) {
-		t.Errorf("before the upgrade: %v", err)
+}
+
+func (u upgradable) noteLoss() error {
+	_, err := u.cl.Loss(u.Ctx(), u.file, &metapb.NoteLoss{})
+	return err
+}
+
+func TestAFurtherGroupServesAllThatIsNewRightAfterAnUpgrade(t *testing.T) {
+	for name, request := range map[string]func(upgradable) error{
+		"a field": upgradable.noteLoss,
+		"a flag in an old field": func(u upgradable) error {
+			return u.cl.Rename(u.Ctx(), u.dir, "f", u.dir, "g", replaced.Owed)
+		},
+		"a command in bytes": func(u upgradable) error {
+			_, err := u.cl.KeepPacks(u.Ctx(), time.Hour, func() error { return nil })
+			return err
+		},
+	} {
+		simnet.Run(t, name, func(t *testing.T) {
+			u := newUpgradable(t)
+			u.upgradeFirst()
+			metatest.OK(t, request(u))
+		})
 	}
-	metatest.Must[attr.Versions](t)(admin.UpgradeCluster(c.Ctx(), true))
-	if v := host.R.Guests()[1].st.Version(); v != placement.Version8 {
-		t.Fatalf("the group has version %d already", v)
-	}
-	return c, noteLoss
+}
+
+func TestARequestWaitsWhileAFurtherGroupCannotFollowTheUpgrade(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		u := newUpgradable(t)
+		u.upgradeFirst()
+		u.Stop(0)
+		done := make(chan error, 1)
+		go func() { done <- u.noteLoss() }()
+		select {
+		case err := <-done:
+			t.Fatalf("without the first group: %v", err)
+		case <-time.After(3 * pendingAfter):
+		}
+		u.Start(0, false)
+		metatest.OK(t, <-done)
+	})
+}
+
+// The next program may have no map, and so cannot tell a group of the upgrade.
+func TestAnUpgradeReturnsWhenTheFurtherGroupsHaveIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		u := newUpgradable(t)
+		if err := u.noteLoss(); !errors.Is(err, rfs.ErrUnsupported) {
+			t.Errorf("before the upgrade: %v", err)
+		}
+		metatest.Must[attr.Versions](t)(u.client().UpgradeCluster(u.Ctx(), true))
+		if v := u.group.st.Version(); v != placement.Newest {
+			t.Errorf("the group has version %d", v)
+		}
+	})
 }

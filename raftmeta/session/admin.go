@@ -442,6 +442,7 @@ func (c *Client) UpgradeCluster(ctx context.Context, force bool) (attr.Versions,
 		case err == nil && v.Cluster < placement.Newest && len(v.Behind) == 0:
 			err = fmt.Errorf("it has version %d, and the metadata leader knows no newer one: upgrade rfsd on its host: %w", v.Cluster, rfs.ErrUnsupported)
 		case err == nil:
+			c.spreadVersion(ctx)
 			return v, nil
 		case errors.Is(err, rfs.ErrWouldBlock) && ctx.Err() == nil:
 			if pause.For(ctx, remote.LastPause); ctx.Err() == nil {

@@ -236,6 +236,21 @@ func (c *Client) everyGroup(ctx context.Context) ([]*Client, error) {
 	return all, nil
 }
 
+// spreadVersion makes the further groups take the cluster's version now, as any request of a client with the newest map
+// does. So the next program finds it everywhere. A group that does not answer takes it with its next report.
+func (c *Client) spreadVersion(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, remote.FirstAttempt)
+	defer cancel()
+	if _, err := c.RefreshMap(ctx); err != nil {
+		return
+	}
+	if groups, err := c.everyGroup(ctx); err == nil {
+		for _, g := range groups[1:] {
+			_, _ = g.service.Query(ctx, &metapb.Query{Op: &metapb.Query_GetGroups{GetGroups: &metapb.GetGroups{}}}, 0)
+		}
+	}
+}
+
 // made notes the inode of an answer to a Create or Mknod. Its block may be newer than the client's table.
 func (c *Client) made(a *attr.Attr) {
 	if c.number != 0 && a.Inode != 0 && a.Outer == 0 {

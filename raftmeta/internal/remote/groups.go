@@ -66,6 +66,15 @@ func (s *Service) join(ctx context.Context, session uint32) error {
 	return s.cfg.Join(ctx, rfs.SessionID(session))
 }
 
+// heard returns Request.Heard. A further group takes the cluster's version from the first one, so the client can know it
+// earlier.
+func (s *Service) heard() uint32 {
+	if m := s.CachedMap(); m != nil && s.cfg.Group != 0 {
+		return uint32(m.Version)
+	}
+	return 0
+}
+
 // SetRemoved makes all later requests fail with ErrGroupRemoved.
 func (s *Service) SetRemoved() {
 	s.mu.Lock()

@@ -207,7 +207,7 @@ func (s *Service) sendCommand(ctx context.Context, cmd *metapb.Command) (*metapb
 	if err := s.join(ctx, cmd.GetSession()); err != nil {
 		return rep, err
 	}
-	req := &metapb.Request{Kind: &metapb.Request_Command{Command: cmd}, Version: uint32(placement.Newest)}
+	req := &metapb.Request{Kind: &metapb.Request_Command{Command: cmd}, Version: uint32(placement.Newest), Heard: s.heard()}
 	err := s.Do(ctx, wire.OpMeta, req, rep, 0)
 	s.noteTruncated(rep)
 	return rep, err
@@ -283,7 +283,7 @@ func (s *Service) Query(ctx context.Context, q *metapb.Query, replyBytes int) (*
 		return nil, err
 	}
 	q.Nonce = s.nonce
-	req := &metapb.Request{Kind: &metapb.Request_Query{Query: q}, Version: uint32(placement.Newest)}
+	req := &metapb.Request{Kind: &metapb.Request_Query{Query: q}, Version: uint32(placement.Newest), Heard: s.heard()}
 	if attr.IsPlainRead(q) {
 		if rep := s.askFollower(ctx, req, replyBytes); rep != nil {
 			s.noteTruncated(rep)
