@@ -98,7 +98,9 @@ server() {
 		printf '[[storage.target]]\ndir = "%s"\n' "$SITE/$1/$disk" >>"$SITE/$1/rfsd.toml"
 	done
 	boot "$1"
-	(echo $BASHPID >"$CGROUP/cgroup.procs" && on "$1" rfsd run --config "$SITE/$1/rfsd.toml") >"$SITE/log/$1" 2>&1 </dev/null &
+	# Linux shares the processors out by session (autogroup). In one session, the eight servers together would get as
+	# much as one busy node, and miss their heartbeats.
+	(echo $BASHPID >"$CGROUP/cgroup.procs" && on "$1" setsid rfsd run --config "$SITE/$1/rfsd.toml") >"$SITE/log/$1" 2>&1 </dev/null &
 }
 
 start_ssh() {
