@@ -22,6 +22,12 @@ func withAllWrites(t *testing.T, test func(t *testing.T, a, b string)) {
 	withBufferedWrites(t, test)
 }
 
+// leave closes the file of a descriptor, whose number stays open for the test's cleanup.
+func leave(t *testing.T, fd int) {
+	t.Helper()
+	check(t, unix.Dup3(open(t, os.DevNull, unix.O_RDONLY), fd, unix.O_CLOEXEC))
+}
+
 // copyByte copies one byte within a file.
 func copyByte(fd int, from, to int64) error {
 	_, err := unix.CopyFileRange(fd, &from, fd, &to, 1, 0)
@@ -153,7 +159,7 @@ func TestASyncedEndKeepsWhatOthersAppend(t *testing.T) {
 
 // One thread stores into the last page and starts its write-back, while another extends the file or learns its size.
 func TestGrowthBesideWriteBacksKeepsWhatOthersAppend(t *testing.T) {
-	const old, appended, size, rounds = 100, 2000, 3000, 60
+	const old, appended, size, rounds = 100, 2000, 3000, 72
 	withAllWrites(t, func(t *testing.T, a, b string) {
 		for round := range rounds {
 			name := fmt.Sprint("/", round)
@@ -163,6 +169,9 @@ func TestGrowthBesideWriteBacksKeepsWhatOthersAppend(t *testing.T) {
 			fd := open(t, a+name, unix.O_RDWR)
 			m := mapShared(t, fd, size)
 			check(t, write(other, want[old:][:appended], old))
+			if round/18%2 == 1 {
+				leave(t, other)
+			}
 			var storing sync.WaitGroup
 			var done atomic.Bool
 			var failed error
@@ -203,6 +212,40 @@ func TestGrowthBesideWriteBacksKeepsWhatOthersAppend(t *testing.T) {
 			clear(m[appended:min(end, size)]) // these zeros are the program's own
 			clear(want[appended:])
 			check(t, errors.Join(err, failed, unix.Msync(m, unix.MS_SYNC), same(b+name, want, name)))
+		}
+	})
+}
+
+// A write begins beyond the kernel's size, in a cached page that also has the bytes of a node which has left the file.
+func TestAWriteInTheLastPageKeepsWhatOthersAppend(t *testing.T) {
+	const old, appended, size = 100, 2000, 3000
+	withAllWrites(t, func(t *testing.T, a, b string) {
+		for name, access := range map[string]int{"/mapped": unix.O_RDWR, "/read": unix.O_WRONLY} {
+			want := make([]byte, size)
+			copy(want[old:], random(1, appended))
+			other := syncedZeros(t, b+name, old)
+			fd, reader := open(t, a+name, access), open(t, a+name, unix.O_RDONLY)
+			m, err := unix.Mmap(reader, 0, size, unix.PROT_READ, unix.MAP_SHARED)
+			check(t, err)
+			store := func() {}
+			if access == unix.O_RDWR {
+				m := mapShared(t, fd, size)
+				store = func() { m[0]++; want[0]++ }
+			}
+			check(t, write(other, want[old:][:appended], old))
+			leave(t, other)
+			for range 20 { // each READ lets the page stay for 1 ms more
+				want[1] = m[1]
+				check(t, write(fd, []byte{0}, 2))
+				store()
+			}
+			check(t, write(fd, []byte{0}, size-1))
+			if store(); !bytes.Equal(m, want) {
+				t.Errorf("%s: the mapping differs at %d", name, differ(m, want))
+			}
+			if err := errors.Join(unix.Munmap(m), unix.Fsync(fd), same(b+name, want, name)); err != nil {
+				t.Error(err)
+			}
 		}
 	})
 }

@@ -95,7 +95,7 @@
 //	buffered.go                      writes through the page cache: with cache=page, and before Linux 6.6
 //	bypass.go                        changes that go past it, beside stores into a mapping
 //	sizes.go tails.go lastpages.go   the kernel's file size when a file grows
-//	cleared.go gaps.go               bytes beyond that size, which a write-back clears
+//	cleared.go gaps.go growth.go     bytes beyond that size, which a write-back or a larger size clears
 //	kernelsize.go shrinks.go         the kernel's file size when a file shrinks
 //	lockedsize.go                    both, beside writes through the page cache
 //	heldsize.go                      that size in the replies that the kernel never ignores

@@ -285,9 +285,9 @@ func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {
 		return 0, err
 	}
 	if !mapped {
-		locked := f.locksOf(in)
+		was := c.fs.beforeWriteGrowth(f, in)
 		defer func() {
-			c.fs.guardWrite(c, f, int64(in.Offset), n, locked)
+			c.fs.guardWrite(c, f, int64(in.Offset), n, was)
 			if n > 0 && in.Flags&unix.O_APPEND != 0 { // the guard needs the size from before
 				c.fs.sizes.noteAppend(f.Inode(), int64(in.Offset)+int64(n))
 			}
@@ -330,7 +330,7 @@ func write(c *call, f *file, in *fuse.WriteIn, data []byte) (n int, err error) {
 
 func (fs *fileSystem) Fallocate(cancel <-chan struct{}, in *fuse.FallocateIn) fuse.Status {
 	defer fs.recent.noteChange(in.NodeId)
-	return fs.withFile("fallocate", cancel, &in.InHeader, in.Fh, func(c *call, f *file) error {
+	return fs.withFile("fallocate", cancel, &in.InHeader, in.Fh, func(c *call, f *file) (err error) {
 		if in.Offset > math.MaxInt64-in.Length || in.Length > math.MaxInt64 {
 			return rfs.ErrFileTooBig
 		}
@@ -348,9 +348,14 @@ func (fs *fileSystem) Fallocate(cancel <-chan struct{}, in *fuse.FallocateIn) fu
 			defer fs.dropSaved(f.Inode(), off, n)
 		}
 		if in.Mode&unix.FALLOC_FL_KEEP_SIZE == 0 {
-			fs.sizes.noteEnd(f.Inode(), off+n)
-			defer fs.guardExtension(c, f, off+n, noPageLocks)
-			defer fs.dropLastPages(c, f.kept, off+n, recallWait)
+			was := fs.beforeGrowth(f)
+			defer func() {
+				if err == nil {
+					fs.sizes.noteEnd(f.Inode(), off+n)
+					fs.dropLastPages(c, f.kept, off+n, recallWait)
+					fs.guardExtension(c, f, off+n, was)
+				}
+			}()
 		}
 		switch in.Mode {
 		case 0:
@@ -389,7 +394,8 @@ func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *fuse.CopyFileRan
 			return err
 		}
 		defer dst.kept.changed.note(dst.kept.changed.begin(in.Pid))
-		defer func() { fs.guardWrite(c, dst, to, int(n), noPageLocks) }()
+		was := fs.beforeGrowth(dst)
+		defer func() { fs.guardWrite(c, dst, to, int(n), was) }()
 		defer fs.dropLastPages(c, dst.kept, to, recallWait)
 		defer dst.kept.bypasses.end(fs.beginBypass(dst, to, most))
 		if err := cmp.Or(fs.pins.BeforeRead(c, src.Inode(), from, from+most), fs.pins.BeforeChange(c, dst.Inode(), to, to+most)); err != nil {

@@ -2,7 +2,6 @@ package mount
 
 import (
 	"context"
-	"math"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -36,8 +35,8 @@ func (g *gap) isOpen() bool {
 }
 
 // findGap returns nil unless a mapping may change a page that has bytes beyond the kernel's size, which is below end.
-func (fs *fileSystem) findGap(ctx context.Context, f *file, end int64) *gap {
-	if !fs.mayHaveGap(f) {
+func (fs *fileSystem) findGap(ctx context.Context, f *file, end int64, was growth) *gap {
+	if !fs.mayHaveGap(f, was) {
 		return nil
 	}
 	ino := f.Inode()
@@ -53,13 +52,6 @@ func (fs *fileSystem) findGap(ctx context.Context, f *file, end int64) *gap {
 		return nil
 	}
 	return &gap{pageSpan{ino, from, rest}, k}
-}
-
-func (fs *fileSystem) mayHaveGap(f *file) bool {
-	if f == nil || f.kept.mappable.Load() == 0 {
-		return false
-	}
-	return f.Shared() || f.kept.mayBeDirty() && !f.kept.last.isEmpty() && mayExceed(f.Size(), fs.sizes.lowest(f.Inode()))
 }
 
 // closeGap waits for the kernel's new size, with at most so many tries, and then drops the page. It closes the channel
@@ -85,15 +77,18 @@ func (fs *fileSystem) guardTruncation(ctx context.Context, f *keptFile, in *fuse
 	if !isOpen || h.kept != f { // truncate(2) names no handle
 		h = fs.mappableHandle(f)
 	}
-	g := fs.findGap(ctx, h, int64(in.Size))
-	f.cleared.gap.Store(g) // the kernel has finished any earlier truncation
+	was := fs.beforeGrowth(h)
 	return func(truncated bool) {
+		var g *gap
+		if truncated {
+			g = fs.findGap(ctx, h, int64(in.Size), was)
+		}
+		// The kernel has finished any earlier truncation, and sends no WRITE until the answer.
+		f.cleared.gap.Store(g)
 		fs.dropLastPages(ctx, f, int64(in.Size), lockedDrop) // a dirty page's drop keeps it locked until after the answer
-		if g != nil && truncated {
+		if g != nil {
 			fs.skipGap(g, int64(in.Size))
 			fs.pages.closeGap(f, g, lowerTries)
-		} else if g != nil {
-			fs.pages.closeGap(f, g, 0)
 		}
 	}
 }
@@ -133,7 +128,7 @@ func (fs *fileSystem) guardChange(ctx context.Context, a *attr.Attr) {
 		return
 	}
 	if h := fs.mappableHandle(f); h != nil {
-		fs.guardExtension(ctx, h, a.Size, noPageLocks)
+		fs.guardExtension(ctx, h, a.Size, fs.beforeGrowth(h))
 	}
 	if !f.last.isEmpty() && fs.mayRaise(ctx, a) { // such a page may be the buffer of a direct read (pins.go)
 		fs.dropLastPages(ctx, f, a.Size, lockedDrop)
@@ -147,28 +142,12 @@ func (fs *fileSystem) mayRaise(ctx context.Context, a *attr.Attr) bool {
 	return k == nil || k.isAtMost(a.Size-1)
 }
 
-// pageLocks describes the pages that the kernel may have locked until a call is answered.
-type pageLocks struct {
-	from int64
-	size int64 // of the file before the call
-}
-
-var noPageLocks = pageLocks{from: math.MaxInt64}
-
-// locksOf is called before a WRITE is carried out.
-func (f *file) locksOf(in *fuse.WriteIn) pageLocks {
-	if f.isBuffered(in) {
-		return pageLocks{pageStart(int64(in.Offset)), f.Size()}
-	}
-	return noPageLocks
-}
-
 // guardExtension is called before the answer to a call that has made the file at least end bytes long.
-func (fs *fileSystem) guardExtension(ctx context.Context, f *file, end int64, locks pageLocks) {
+func (fs *fileSystem) guardExtension(ctx context.Context, f *file, end int64, was growth) {
 	if f.kept.mappable.Load() == 0 || f.Size() < end {
 		return
 	}
-	g := fs.findGap(ctx, f, end)
+	g := fs.findGap(ctx, f, end, was)
 	if g == nil {
 		return
 	}
@@ -178,9 +157,9 @@ func (fs *fileSystem) guardExtension(ctx context.Context, f *file, end int64, lo
 	// takes its whole time, so only a file that a mapping changes risks that, or one whose gap may have another client's
 	// bytes. The WRITE of its first store may still be on its way.
 	switch {
-	case g.off < locks.from:
+	case g.off < was.locked:
 		pause.Until(ctx, recallWait, fs.pages.closeGap(f.kept, g, lowerTries))
-	case !f.kept.last.isEmpty() && (f.kept.stored.Load() || f.Shared() || locks.size > g.off):
+	case !f.kept.last.isEmpty() && (f.kept.stored.Load() || f.Shared() || was.size > g.off):
 		pause.Until(ctx, lockedDrop, fs.pages.closeGap(f.kept, g, lowerTries))
 	default: // no other client's bytes are at risk, and a gap that outlasts the call would hide the program's zeros
 		f.kept.cleared.gap.CompareAndSwap(g, nil)
@@ -188,14 +167,14 @@ func (fs *fileSystem) guardExtension(ctx context.Context, f *file, end int64, lo
 	}
 }
 
-// guardWrite is guardExtension for the calls whose answer clears nothing, so that only a write-back can.
-func (fs *fileSystem) guardWrite(ctx context.Context, f *file, off int64, n int, locks pageLocks) {
+// guardWrite is guardExtension for the calls whose answer clears nothing.
+func (fs *fileSystem) guardWrite(ctx context.Context, f *file, off int64, n int, was growth) {
 	if n == 0 {
 		return
 	}
 	end := off + int64(n)
-	if fs.sizes.noteEnd(f.Inode(), end); f.kept.mayBeDirty() && fs.mayGrowInWriteBack(f.Inode(), end) {
-		fs.guardExtension(ctx, f, end, locks)
+	if fs.sizes.noteEnd(f.Inode(), end); f.kept.mayBeDirty() && (fs.mayGrowInWriteBack(f.Inode(), end) || was.mayHaveCleared(f.kept, off)) {
+		fs.guardExtension(ctx, f, end, was)
 	}
 }
 
@@ -210,7 +189,7 @@ func (fs *fileSystem) mayMeetWriteBack(a *attr.Attr) *file {
 		return nil
 	}
 	if f := fs.kept.find(a.Inode); f != nil && f.mayBeDirty() {
-		if h := fs.mappableHandle(f); fs.mayHaveGap(h) {
+		if h := fs.mappableHandle(f); fs.mayHaveGap(h, fs.beforeGrowth(h)) {
 			return h
 		}
 	}
@@ -247,7 +226,7 @@ func (fs *fileSystem) raiseGuarded(ctx context.Context, k *kernelSize, size int6
 
 // guardGap is called before the kernel's size is raised, and its result afterwards. h may be nil.
 func (fs *fileSystem) guardGap(ctx context.Context, h *file, size int64) (end func()) {
-	switch g := fs.findGap(ctx, h, size); {
+	switch g := fs.findGap(ctx, h, size, fs.beforeGrowth(h)); {
 	case g == nil:
 		return func() {}
 	case h.kept.cleared.gap.CompareAndSwap(nil, g):

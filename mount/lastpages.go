@@ -67,6 +67,18 @@ func (l *lastPages) isEmpty() bool {
 	return l.top.n == 0 && len(l.reads) == 0
 }
 
+// has reports whether the page at off is among them.
+func (l *lastPages) has(off int64) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for g := range l.reads {
+		if g.lastPage().off == off {
+			return true
+		}
+	}
+	return l.top.n > 0 && l.top.off == off
+}
+
 // take removes and returns the pages that begin before end.
 func (l *lastPages) take(end int64) (pages []pageSpan) {
 	l.mu.Lock()

@@ -179,13 +179,24 @@ func (t *toldFile) noteShrink(a *attr.Attr) {
 func (s *sizes) lowest(ino rfs.InodeID) int64 {
 	t := s.find(ino)
 	defer t.mu.Unlock()
-	switch {
-	case t.ino != ino || t.size < 0:
+	if t.ino != ino || t.size < 0 {
 		return math.MaxInt64
-	case time.Since(t.told) > crowdTime:
+	}
+	return t.lowest()
+}
+
+func (t *toldFile) lowest() int64 {
+	if time.Since(t.told) > crowdTime {
 		return t.size
 	}
 	return min(t.size, t.least)
+}
+
+// reached returns a size that the kernel has at least, by replies and by its own calls, and the time of the last drop.
+func (s *sizes) reached(ino rfs.InodeID) (size int64, dropped time.Time) {
+	t := s.of(ino)
+	defer t.mu.Unlock()
+	return max(t.lowest(), t.extended, t.cut), t.dropped
 }
 
 func accessOf(a *attr.Attr) [3]uint32 { return [...]uint32{a.Mode, a.UID, a.GID} }
