@@ -62,6 +62,16 @@ func newJoint() *joint {
 // cancelRecount discards the answer to recount, because newer attributes have arrived.
 func (j *joint) cancelRecount() { j.counting = nil }
 
+// boundCounts corrects a copy of the attributes of the directory, or of a file in it, for a program. j may be nil.
+//
+// The session may have removed names that it has not counted yet, so the counts can be below those of an empty directory.
+// The table keeps them so, since recount adds differences. A kernel would answer a negative size with EIO.
+func (j *joint) boundCounts(a *attr.Attr) {
+	if j != nil && a.IsDir() {
+		a.Size, a.Nlink = max(a.Size, 0), uint32(max(int32(a.Nlink), 2))
+	}
+}
+
 // claimed stores the claim in the answer to a look-up.
 func (j *joint) claimed(name string, rep *metapb.Response) {
 	j.claims.Claimed(name, rep.GetClaim())

@@ -217,6 +217,32 @@ func TestAJointDirectoryIsCountedInTheBackground(t *testing.T) {
 	})
 }
 
+// A client removes the names of another before it has counted them. A kernel answers a negative size with EIO.
+func TestAJointDirectoryHasNoNegativeCounts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := uncrowded(t, 2)
+		ctx, maker, remover := t.Context(), j.clients[0], j.clients[1]
+		parent := j.dir
+		j.dir = metatest.Must[attr.Attr](t)(maker.Mknod(ctx, parent, "queue", attr.MknodSpec{Mode: attr.TypeDir | 0o755})).Inode
+		for i := range 600 {
+			name, spec, remove := fileOf(0, i), plainFile, remover.Unlink
+			if i >= 300 {
+				spec.Mode, remove = attr.TypeDir|0o755, remover.Rmdir
+			}
+			_, _ = maker.Lookup(ctx, j.dir, name) // it claims the name
+			metatest.Must[attr.Attr](t)(maker.Mknod(ctx, j.dir, name, spec))
+			metatest.Must[attr.Attr](t)(remover.Lookup(ctx, j.dir, name))
+			metatest.Must[attr.Attr](t)(remove(ctx, j.dir, name))
+			for _, a := range []attr.Attr{metatest.Must[attr.Attr](t)(remover.Getattr(ctx, j.dir)), metatest.Must[attr.Attr](t)(remover.Lookup(ctx, parent, "queue"))} {
+				if a.Size < 0 || a.Nlink < 2 || a.Nlink > 600 {
+					t.Fatalf("%d names and %d links after %d", a.Size, a.Nlink, i)
+				}
+			}
+			time.Sleep(time.Millisecond)
+		}
+	})
+}
+
 // Of all clients that make a name, one succeeds.
 func TestOneClaimWins(t *testing.T) { synctest.Test(t, testOneClaimWins) }
 

@@ -127,11 +127,12 @@ func (ls *lister) readdirHere(ctx context.Context, dir rfs.InodeID, cookie uint6
 		out = slices.Clone(out)
 	}
 	for i := 0; i < len(out) && plus; i++ {
-		at, _ := ls.table.attr(out[i].Inode)
+		at, in := ls.table.attr(out[i].Inode)
 		if at == nil {
 			return nil, false, false
 		}
 		out[i].Attr = new(*at)
+		in.joint.boundCounts(out[i].Attr)
 	}
 	return out, to == len(d.list), true
 }

@@ -48,8 +48,9 @@ func (rd *reader) lookupInto(a *attr.Attr, dir rfs.InodeID, name string) (_ *att
 	if after = dir; f.attr.IsDir() || f.attr.IsLinked() {
 		after = f.attr.Inode
 	}
-	if at, _, _ := v.inode(f.attr.Inode); at != nil {
+	if at, in, _ := v.inode(f.attr.Inode); at != nil {
 		*a = *at
+		in.joint.boundCounts(a)
 		return a, true, 0
 	}
 	return nil, false, after
@@ -58,8 +59,10 @@ func (rd *reader) lookupInto(a *attr.Attr, dir rfs.InodeID, name string) (_ *att
 func (rd *reader) getattrHere(ino rfs.InodeID) (a attr.Attr, known bool) {
 	v := rd.mu.visit(rd.table)
 	defer v.end()
-	if at, _, _ := v.inode(ino); at != nil && rd.service.LeaseHolds() {
-		return *at, true
+	if at, in, _ := v.inode(ino); at != nil && rd.service.LeaseHolds() {
+		a = *at
+		in.joint.boundCounts(&a)
+		return a, true
 	}
 	return a, false
 }
