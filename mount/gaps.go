@@ -47,7 +47,7 @@ func (fs *fileSystem) findGap(ctx context.Context, f *file, end int64, was growt
 	st, err := k.stat()
 	from := int64(st.Size)
 	rest := restOfPage(from)
-	if err != nil || rest == 0 || end <= from {
+	if was.kernel = from; err != nil || rest == 0 || end <= from || !fs.mayHaveGap(f, was) {
 		k.close()
 		return nil
 	}
@@ -152,6 +152,7 @@ func (fs *fileSystem) guardExtension(ctx context.Context, f *file, end int64, wa
 		return
 	}
 	f.kept.cleared.gap.Store(g)
+	fs.sizes.endCut(g.ino)
 	g.kernel.raiseTo(ctx, end, crowdTries) // if that fails, the answer raises the size
 	// A buffered write locks only pages that are not cached, and no mapping can reach those. The wait for a locked page
 	// takes its whole time, so only a file that a mapping changes risks that, or one whose gap may have another client's

@@ -52,6 +52,7 @@ func (fs *fileSystem) holdSize(ctx context.Context, a *attr.Attr) bool {
 	}
 	defer k.close()
 	if newest := max(a.Size, fs.sizes.lastTold(a.Inode)); k.isAtMost(newest - 1) {
+		fs.sizes.endCut(a.Inode)
 		fs.raiseGuarded(ctx, k, newest)
 	}
 	t.storing.Lock()

@@ -57,7 +57,7 @@ func (fs *fileSystem) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string,
 	if fs.fillEntry(out, in.NodeId, name, &a, 0); isOld {
 		out.SetAttrTimeout(0)
 	}
-	fs.sizes.noteEnd(a.Inode, a.Size)
+	fs.sizes.noteLinked(&a)
 	return fuse.OK
 }
 

@@ -196,7 +196,7 @@ func (t *toldFile) lowest() int64 {
 func (s *sizes) reached(ino rfs.InodeID) (size int64, dropped time.Time) {
 	t := s.of(ino)
 	defer t.mu.Unlock()
-	return max(t.lowest(), t.extended, t.cut), t.dropped
+	return max(t.lowest(), t.extended), t.dropped
 }
 
 func accessOf(a *attr.Attr) [3]uint32 { return [...]uint32{a.Mode, a.UID, a.GID} }
@@ -209,7 +209,21 @@ func (s *sizes) noteAccess(a *attr.Attr) {
 		t.access = accessOf(a)
 		t.noteShrink(a)
 		t.news.asked, t.news.newest = time.Now(), t.access
-		t.extended = max(t.extended, a.Size)
+		t.noteApplied(a.Size)
+	}
+}
+
+// noteLinked is noteAccess for the reply to a LINK, whose permissions are no news.
+func (s *sizes) noteLinked(a *attr.Attr) {
+	t := s.of(a.Inode)
+	defer t.mu.Unlock()
+	t.noteApplied(a.Size)
+}
+
+// noteApplied records a size that replaces the kernel's, even a larger one.
+func (t *toldFile) noteApplied(size int64) {
+	if t.extended = size; size < t.size {
+		t.size, t.shrunk = size, time.Now()
 	}
 }
 
@@ -244,7 +258,7 @@ func (s *sizes) beginTruncate(ino rfs.InodeID, size int64) (end func(truncated b
 			return
 		}
 		if truncated {
-			t.extended, t.truncated, t.cut = 0, time.Now(), size
+			t.extended, t.truncated, t.cut = size, time.Now(), size
 		}
 		t.noteNews(max(size, t.size), t.access) // a stat may overtake the reply
 		if t.size = size; size > 0 {            // a READ of an emptied file lacks whole pages, which shows the truncation anyway
@@ -261,6 +275,13 @@ func (s *sizes) lastCut(ino rfs.InodeID) int64 {
 		return 0
 	}
 	return t.cut
+}
+
+// endCut is called during a request that has the inode's lock. The kernel has finished all truncations then.
+func (s *sizes) endCut(ino rfs.InodeID) {
+	t := s.of(ino)
+	defer t.mu.Unlock()
+	t.cut = 0
 }
 
 // storeLast raises the size beyond off, unless that could undo a truncation. It reports whether it did.

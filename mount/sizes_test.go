@@ -159,6 +159,30 @@ func TestNoStoreUndoesATruncation(t *testing.T) {
 	}
 }
 
+// Another node has cut the file after a local call has extended it, and the kernel gets the lower size.
+func TestAKernelKeepsNoSizeThatAReplyHasLowered(t *testing.T) {
+	long, short := &attr.Attr{Inode: 2, Mode: unix.S_IFREG, Size: 3000}, &attr.Attr{Inode: 2, Mode: unix.S_IFREG, Size: 100}
+	for call, extend := range map[string]func(*sizes){
+		"truncate": func(s *sizes) { s.noteAccess(long); s.beginTruncate(2, long.Size)(true) },
+		"write":    func(s *sizes) { s.noteEnd(2, long.Size) },
+		"stat":     func(s *sizes) { s.tell(long, 1) },
+	} {
+		for reply, lower := range map[string]func(*sizes){
+			"stat":  func(s *sizes) { s.tell(short, 1) },
+			"chmod": func(s *sizes) { s.noteAccess(short) },
+			"link":  func(s *sizes) { s.noteLinked(short) },
+		} {
+			s := new(sizes)
+			extend(s)
+			before, _ := s.reached(2)
+			lower(s)
+			if after, _ := s.reached(2); before != long.Size || after != short.Size {
+				t.Errorf("%s, then %s: the kernel has reached %d, then %d", call, reply, before, after)
+			}
+		}
+	}
+}
+
 // A store would else wait for a size that the kernel never gets.
 func TestALaterShrinkEndsTheWaitForALocalTruncation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
