@@ -66,6 +66,7 @@ func (ps *pages) closeGap(f *keptFile, g *gap, tries int) <-chan struct{} {
 		g.kernel.close()
 		ps.noteDrop(g.ino)
 		ps.dropAll(g.ino, g.off, g.n)
+		ps.copies.await(g.pageSpan) // the copy of a cleared page may outlast the drop
 		f.cleared.gap.CompareAndSwap(g, nil)
 	}()
 	return closed
@@ -156,11 +157,11 @@ func (fs *fileSystem) guardExtension(ctx context.Context, f *file, end int64, wa
 	g.kernel.raiseTo(ctx, end, crowdTries) // if that fails, the answer raises the size
 	// A buffered write locks only pages that are not cached, and no mapping can reach those. The wait for a locked page
 	// takes its whole time, so only a file that a mapping changes risks that, or one whose gap may have another client's
-	// bytes. The WRITE of its first store may still be on its way.
+	// bytes. The WRITE of its first store may still be on its way, and so may that of a page which has just been dropped.
 	switch {
 	case g.off < was.locked:
 		pause.Until(ctx, recallWait, fs.pages.closeGap(f.kept, g, lowerTries))
-	case !f.kept.last.isEmpty() && (f.kept.stored.Load() || f.Shared() || was.size > g.off):
+	case (writesCopies() || !f.kept.last.isEmpty()) && (f.kept.stored.Load() || f.Shared() || was.size > g.off):
 		pause.Until(ctx, lockedDrop, fs.pages.closeGap(f.kept, g, lowerTries))
 	default: // no other client's bytes are at risk, and a gap that outlasts the call would hide the program's zeros
 		f.kept.cleared.gap.CompareAndSwap(g, nil)
