@@ -34,6 +34,7 @@ func all() []part {
 	const upgrades = `PKG='./test/internal/cluster -count 1 -run "Upgrade|Stay"'`
 	const mappings = "RIG_RUN='TestMmap|Mapped|WrittenPages|CachedReadsFollow|AppendsOfManyParts' " +
 		"RIG_SKIP='(ChangesBesideMappedStores|AMappedEnd)/='" // on 6.1 their default options use the page cache, too
+	const races = "'WhatOthersAppend|BesideMappedStores|MappedZeros'"
 	return slices.Concat(
 		[]part{
 			{name: "gate-lint", command: "make -k lint api"},
@@ -68,7 +69,8 @@ func all() []part {
 			{name: "kernel-6.1", command: "make test-kernels ONLY=mount GUESTS=6.1"},
 			{name: "kernel-6.12", command: "make test-kernels ONLY=mount GUESTS=6.12"},
 			{name: "kernel-arm64", command: "make test-kernels ONLY=mount GUESTS=arm64"},
-			{name: "kernel-64k", command: "make test-kernels ONLY=mount GUESTS=64k"},
+			{name: "kernel-64k-rest", command: "make test-kernels ONLY=mount GUESTS=64k RIG_SKIP=" + races},
+			{name: "kernel-64k-races", command: "make test-kernels ONLY=mount GUESTS=64k RIG_RUN=" + races},
 			{name: "kernel-twin-6.1", command: "make test-kernels ONLY=twin GUESTS=6.1"},
 			{name: "kernel-successors", command: "make test-kernels ONLY=twin GUESTS=6.1 RIG_RUN=TestSuccessors"},
 			{name: "kernel-twin-6.12", command: "make test-kernels ONLY=twin GUESTS=6.12"},
