@@ -57,9 +57,12 @@ func (s pageSpan) maskZeros(was, data []byte, off int64) []byte {
 }
 
 // noteCleared notes a write-back that begins while the kernel's size is from, in a file of the given size.
+//
+// A kernel that writes copies clears nothing. It also raises its size without a guard, so the note could outlast that
+// call and hide the zeros that the program then stores.
 func (ps *pages) noteCleared(f *keptFile, ino rfs.InodeID, from, size int64) {
 	rest := restOfPage(from)
-	if rest == 0 || size <= from {
+	if rest == 0 || size <= from || ps.copies != nil {
 		return
 	}
 	if s := (&pageSpan{ino, from, min(rest, size-from)}); f.cleared.span.CompareAndSwap(nil, s) {
