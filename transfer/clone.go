@@ -171,14 +171,13 @@ func (c *Cloning) Run(ctx context.Context, copier *Copier) error {
 	if c.plan == nil {
 		return ctx.Err()
 	}
-	c.plan.Copy(ctx, func(ctx context.Context, files []*plan.Step) {
-		copier.planned(files)
+	c.plan.Copy(ctx, copier.planning(func(ctx context.Context, files []*plan.Step) {
 		_ = copier.runJobs(ctx, jobsFor(files, func(ctx context.Context, s *plan.Step) error { // a job fails only if ctx ends
 			c.plan.Done(ctx, s, c.clone(ctx, s, copier))
 			copier.moved(1, 0)
 			return nil
 		}), bySize)
-	})
+	}))
 	c.plan.Finish(ctx)
 	return ctx.Err()
 }

@@ -60,7 +60,7 @@ func (r *copyRun) run(outer context.Context, from []string, to string) (Result, 
 	if len(from) > 1 {
 		r.settleTwins(ctx)
 	}
-	r.plan.Copy(ctx, r.copyFiles)
+	r.plan.Copy(ctx, r.planning(r.copyFiles))
 	r.plan.Finish(ctx)
 	if len(r.failed) == 0 {
 		return r.result, context.Cause(ctx)

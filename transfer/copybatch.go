@@ -34,7 +34,7 @@ func (r *copyRun) fileCopier() *fileCopier {
 
 // copyFiles is the plan.Carrier of Put and Get: it copies the content of regular files.
 func (r *copyRun) copyFiles(ctx context.Context, files []*plan.Step) {
-	if r.planned(files); r.dst != nil {
+	if r.dst != nil {
 		defer r.FS.DelayNames()()
 	}
 	// Order the files for locality: consecutive inodes share packs, and the files of a directory share its

@@ -34,9 +34,10 @@ func (c *stageCopy) seal(ctx context.Context, mine []*plan.Step) error {
 		return err
 	}
 	if c.up == nil {
-		links := plan.Select(c.plan.Steps, func(s *plan.Step) bool { return s.First != nil })
-		c.plan.MakeOthers(ctx, c.plan.Steps)
-		if err := c.copyInto(ctx, done, plan.Select(links, (*plan.Step).Carries)); err != nil {
+		c.plan.MakeOthers(ctx, c.plan.Steps, func(ctx context.Context, files []*plan.Step) {
+			err = cmp.Or(err, c.copyInto(ctx, done, files))
+		})
+		if err != nil {
 			return err
 		}
 		c.plan.SealDirs(ctx, plan.Select(c.plan.Steps, func(s *plan.Step) bool { return s.Dst() != "." }))

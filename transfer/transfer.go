@@ -109,6 +109,16 @@ func (c *Copier) planned(all []*plan.Step) {
 	}
 }
 
+// planning returns a Carrier that reports the files of its first call as the whole copy. Later calls only bring other
+// names of the files that have failed.
+func (c *Copier) planning(carry plan.Carrier) plan.Carrier {
+	var once sync.Once
+	return func(ctx context.Context, files []*plan.Step) {
+		once.Do(func() { c.planned(files) })
+		carry(ctx, files)
+	}
+}
+
 // jobsFor returns a job for each step.
 func jobsFor(all []*plan.Step, run func(context.Context, *plan.Step) error) []job {
 	jobs := make([]job, len(all))

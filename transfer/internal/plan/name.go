@@ -55,7 +55,8 @@ func (s *Step) Discard(ctx context.Context, part string) {
 	_ = s.To.Remove(ctx, part, s.Want.IsDir()) // the step has an error already
 }
 
-// Tries is how many times a file is copied if its part file keeps disappearing: see IsLost.
+// Tries is how many times a file is copied if its part file keeps disappearing (see IsLost), and under how many of
+// its names. Without a limit, a large file with many hard links would fill a quota once for each.
 const Tries = 5
 
 // IsLost reports whether err means that a part file has disappeared. That happens when another process copies the

@@ -54,8 +54,7 @@ type Options struct {
 	// TrustsSnapshots allows removing directories that a snapshot lacks, even if the snapshot's live directory is
 	// unknown: see protect.go.
 	TrustsSnapshots bool
-	// SplitsLinks makes a file of its own of a hard link that fails with EXDEV. MakeOthers leaves a regular one pending,
-	// for a Carrier.
+	// SplitsLinks makes a file of its own of a hard link that fails with EXDEV.
 	SplitsLinks bool
 	// LeavesDirs keeps the attributes of the directories that the destination has already.
 	LeavesDirs bool

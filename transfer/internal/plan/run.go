@@ -29,7 +29,7 @@ func (p *Plan) Copy(ctx context.Context, carry Carrier) {
 		round := p.Steps[done:]
 		p.MakeDirs(ctx, round)
 		carry(ctx, Select(round, (*Step).Carries))
-		if p.MakeOthers(ctx, round); len(p.unlisted) == 0 {
+		if p.MakeOthers(ctx, round, carry); len(p.unlisted) == 0 {
 			return
 		}
 		round = slices.DeleteFunc(round, func(s *Step) bool { return s.Want.Exists() && !s.Want.IsDir() })
@@ -107,27 +107,56 @@ func (p *Plan) MakeDirs(ctx context.Context, all []*Step) {
 	}
 }
 
-// MakeOthers calls MakeName for all steps that need it. Hard links come last.
-func (p *Plan) MakeOthers(ctx context.Context, all []*Step) {
-	for _, links := range []bool{false, true} {
-		isDue := func(s *Step) bool {
-			return s.Action != "" && s.Want.Exists() && !s.Want.IsDir() && !s.Carries() && (s.First != nil) == links
+// MakeOthers makes the names that are neither directories nor carried already. Hard links come last. It calls carry for
+// those of them that turn out to need the content.
+func (p *Plan) MakeOthers(ctx context.Context, all []*Step, carry Carrier) {
+	links := Select(all, func(s *Step) bool { return s.First != nil && s.Action != "" })
+	p.makeNames(ctx, Select(all, func(s *Step) bool { return s.First == nil }))
+	for try := 1; try < Tries && ctx.Err() == nil; try++ {
+		firsts := p.replaceFailedFirsts(links)
+		if len(firsts) == 0 {
+			break
 		}
-		p.each(ctx, Select(all, isDue), func(s *Step) {
-			err := p.MakeName(ctx, s)
-			if links && p.SplitsLinks && errors.Is(err, syscall.EXDEV) {
-				if s.First = nil; s.Carries() {
-					return
-				}
-				err = p.MakeName(ctx, s)
-			}
-			if s.Passed {
-				p.skip(s.From.Show(s.Src()), Special(s.Want.Mode))
-			} else {
-				p.Done(ctx, s, err)
-			}
-		})
+		carry(ctx, Select(firsts, (*Step).Carries))
+		p.makeNames(ctx, firsts)
 	}
+	links = Select(links, func(s *Step) bool { return s.First != nil })
+	p.makeNames(ctx, links)
+	if split := Select(links, (*Step).Carries); len(split) > 0 {
+		carry(ctx, split)
+	}
+}
+
+// replaceFailedFirsts makes the next name of a file its first one, if the first could not be made. It returns these names.
+func (p *Plan) replaceFailedFirsts(links []*Step) (firsts []*Step) {
+	hasFailed := func(first *Step) bool { return first != nil && first.Makes() && !first.Passed && !first.Pending() }
+	for _, s := range Select(links, func(s *Step) bool { return hasFailed(s.First) }) {
+		id := identity{s.From.Cluster, s.Want.ID}
+		if s.First = p.linked[id]; hasFailed(s.First) {
+			s.First, p.linked[id] = nil, s
+			firsts = append(firsts, s)
+		}
+	}
+	return firsts
+}
+
+// makeNames calls MakeName for the steps that need it.
+func (p *Plan) makeNames(ctx context.Context, all []*Step) {
+	isDue := func(s *Step) bool { return s.Action != "" && s.Want.Exists() && !s.Want.IsDir() && !s.Carries() }
+	p.each(ctx, Select(all, isDue), func(s *Step) {
+		err := p.MakeName(ctx, s)
+		if s.First != nil && p.SplitsLinks && errors.Is(err, syscall.EXDEV) {
+			if s.First = nil; s.Carries() {
+				return
+			}
+			err = p.MakeName(ctx, s)
+		}
+		if s.Passed {
+			p.skip(s.From.Show(s.Src()), Special(s.Want.Mode))
+		} else {
+			p.Done(ctx, s, err)
+		}
+	})
 }
 
 func (p *Plan) removeAll(ctx context.Context, all []*Step) {
