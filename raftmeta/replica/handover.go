@@ -36,6 +36,8 @@ const (
 	// A replica gives way once in handOverEvery. That doubles each time up to a day, and attempts are tryEvery apart.
 	handOverEvery, tryEvery = 10 * time.Minute, 15 * time.Second
 	giveWayTries            = 3
+	// electedWithin is how long an admin waits for the election that follows a handover.
+	electedWithin = 5 * time.Second
 	// keepLead is how long a replica that has asked for the leadership keeps it from the one that its group prefers.
 	keepLead = time.Hour
 )
@@ -174,12 +176,28 @@ func (r *Replica) keepLeading() *metapb.Response {
 	return &metapb.Response{}
 }
 
+// awaitElection waits until this replica leads. The old leader answers when it steps down, before the votes are counted.
+func (r *Replica) awaitElection(ctx context.Context) *metapb.Response {
+	ctx, cancel := context.WithTimeout(ctx, electedWithin)
+	defer cancel()
+	for r.lead.Load() == nil {
+		if !pause.For(ctx, r.opts.Tick/10) {
+			return metapb.Refuse(wire.StatusUnavailable,
+				"the leader has stepped down, but replica %d does not lead after %v: see `rfs status`", r.ID(), electedWithin)
+		}
+	}
+	return &metapb.Response{}
+}
+
 // serveTransfer serves an admin who wants this replica to lead, or a follower that wants to.
 func (r *Replica) serveTransfer(ctx context.Context, op *metapb.Transfer) *metapb.Response {
 	l := r.lead.Load()
 	switch {
 	case op.GetId() == 0 && l == nil:
-		return r.askToLead(ctx, op)
+		if rep := r.askToLead(ctx, op); rep.GetStatus() != 0 {
+			return rep
+		}
+		return r.awaitElection(ctx)
 	case op.GetId() == 0:
 		return r.keepLeading()
 	case l == nil:

@@ -199,7 +199,7 @@ func (c *Client) RemoveMember(ctx context.Context, id uint64) error {
 	return failed(err, "remove metadata replica %d", id)
 }
 
-// MoveLeader makes the replica at an address lead. The caller need not reach the present leader.
+// MoveLeader makes the replica at an address lead, and returns when it does. The caller need not reach the present leader.
 func (c *Client) MoveLeader(ctx context.Context, to transport.Addr) error {
 	p := &remote.Peer{Addr: to}
 	defer p.Close()
